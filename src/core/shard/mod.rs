@@ -22,7 +22,7 @@ mod tests;
 mod view;
 
 pub use crate::seq::Seq;
-pub use consensus::AcceptedEntry;
+pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{resetting_cursor, summarize_cursor};

@@ -5,7 +5,7 @@
 
 mod chunks;
 pub(super) mod cut;
-mod open_votes;
+pub(super) mod open_votes;
 mod oracle;
 mod workload;
 

@@ -1,9 +1,13 @@
 //! A part of X3: a site is cut off during a write of the log, and then removes the key.
 //!
 //! The write is at `local`, so its round has read a majority of that site. A removal at `local`
-//! must therefore stay, wherever the vote is. One at `one` must stay if its own node has voted.
-//! Otherwise that node may have heard nothing of the write, and a key that returns is counted.
+//! must therefore stay, wherever the vote is. One at `one` must stay if its replica has sent or
+//! received the round's read or entry. To any other replica the round could as well have begun
+//! after the removal, so a key that returns is counted.
 
+use std::collections::BTreeSet;
+
+use peerage_core::shard::{Message, ShownRound};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom as _;
@@ -13,7 +17,7 @@ use crate::ordered::VOTED_PREFIX;
 use crate::resp::replies::Reply;
 use crate::world::{Place, World};
 
-const UNHEARD: &str = "a delete at one ran on a node without the open vote";
+const UNHEARD: &str = "a delete at one ran on a node that no message of the open round had reached";
 
 /// The setup, the write that stays open, the removal, and the check with its reply.
 const CASES: [&str; 5] = [
@@ -25,6 +29,16 @@ const CASES: [&str; 5] = [
 ];
 /// The first feature level with this guarantee.
 const LEVEL: u32 = 5;
+
+/// The rounds on this check's key in the messages that a process has sent or received.
+#[derive(Debug, Default)]
+pub(crate) struct KnownRounds(BTreeSet<ShownRound>);
+
+impl KnownRounds {
+    pub(crate) fn note(&mut self, message: &Message) {
+        self.0.extend(ShownRound::all_in(message, VOTED_PREFIX.as_bytes()));
+    }
+}
 
 /// `site` is cut off, and `far` is a node of another site.
 pub(super) fn check(
@@ -46,6 +60,7 @@ pub(super) fn check(
     }
     let key = case.key.as_bytes();
     let earlier = world.truth.ordered.votes_on(key).map(|(_, dot)| dot).max();
+    let of_setup = proposed_rounds(world);
     let voters = |world: &World| -> Vec<Place> {
         world.truth.ordered.votes_on(key).filter(|it| Some(it.1) > earlier).map(|it| it.0).collect()
     };
@@ -66,7 +81,10 @@ pub(super) fn check(
     receive(world, writer);
     let is_open = !voters(world).is_empty();
     let level = if random.random_ratio(1, 3) { "one" } else { "local" };
-    let may_miss = level == "one" && !voters(world).contains(&via);
+    let open = &proposed_rounds(world) - &of_setup;
+    let may_miss = level == "one"
+        && !voters(world).contains(&via)
+        && !open.iter().all(|&round| is_known_to_leader(world, (site, via), round));
     let is_removed = case.run(world, (via, level), 2).is_some();
     world.env.network.heal();
     world.env.keep_cuts();
@@ -78,4 +96,24 @@ pub(super) fn check(
     } else if is_open && is_removed {
         case.check(world, (far, "all"));
     }
+}
+
+fn known_rounds(world: &World, place: Place) -> impl Iterator<Item = ShownRound> {
+    let known = world.hosts[place].process.as_ref().and_then(|it| Some(&it.known_rounds()?.0));
+    known.into_iter().flatten().copied()
+}
+
+fn proposed_rounds(world: &World) -> BTreeSet<ShownRound> {
+    let known = (0..world.hosts.len()).flat_map(|place| known_rounds(world, place));
+    known.filter(|round| round.has_entry).collect()
+}
+
+/// Whether every replica that may lead a write through `via` knows of a round.
+fn is_known_to_leader(world: &World, (site, via): (&[Place], Place), round: ShownRound) -> bool {
+    let is_replica = |&place: &Place| {
+        let process = world.hosts[place].process.as_ref();
+        process.is_some_and(|it| it.ready_replica(round.partition).is_some())
+    };
+    let knows = |place| known_rounds(world, place).any(|it| it.is_same_round(round));
+    if is_replica(&via) { knows(via) } else { site.iter().copied().filter(is_replica).all(knows) }
 }

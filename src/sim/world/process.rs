@@ -31,6 +31,7 @@ use peerage_core::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
 
 use super::Place;
 use super::log_driver::LogDriver;
+use crate::convergent::open_votes::KnownRounds;
 use crate::oracle::Statement;
 use crate::oracle::pending_calls::PendingCalls;
 use crate::search::IndexHost;
@@ -135,6 +136,7 @@ struct Running {
     /// connection cannot match a call of the next one.
     next_call: u64,
     questions: PendingCalls,
+    rounds: KnownRounds,
     write_seq: AtomicU64,
     gauges: Gauges,
     started_unix_ms: u64,
@@ -403,6 +405,10 @@ impl Process {
         lanes.any(|lane| lane.worker.shard().is_in_doubt(id, token))
     }
 
+    pub(crate) fn known_rounds(&self) -> Option<&KnownRounds> {
+        Some(&self.running.as_ref()?.rounds)
+    }
+
     /// The ring epoch and the clock of a replica that would answer a read.
     pub(crate) fn ready_replica(&self, id: PartitionId) -> Option<(u32, &PartitionClock)> {
         let lanes = &self.running.as_ref()?.lanes;
@@ -634,6 +640,7 @@ impl Process {
             frame: BytesMut::new(),
             next_call: 0,
             questions: PendingCalls::default(),
+            rounds: KnownRounds::default(),
             write_seq: Facts::first_write_seq(now.unix_ms),
             gauges: Gauges::default(),
             started_unix_ms: now.unix_ms,
@@ -744,6 +751,7 @@ impl Running {
         if to == self.me {
             self.deliver(to, message, out);
         } else {
+            self.rounds.note(&message);
             let frame = Frame::Shard(message.into());
             let bytes = encode(&frame, &mut self.frame);
             if let Frame::Shard(message) = frame {
@@ -762,6 +770,7 @@ impl Running {
             Route::Shard(shard) => shard.0,
         };
         let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return false };
+        self.rounds.note(&message);
         self.questions.note(from, &message);
         self.questions.note_relay(self.me, from, &message);
         lane.inbox.push_back(Input::Peer { from, message });

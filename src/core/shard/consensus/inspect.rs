@@ -1,13 +1,14 @@
-//! What the simulator's oracles may know about an acceptor record.
+//! What the simulator's oracles may know about acceptor records and broadcasts.
 
 use std::sync::Arc;
 
 use super::log::acceptor::Acceptor;
 use super::results;
 use crate::api::RequestId;
-use crate::causality::Dot;
-use crate::shard::protocol::ReplicaItem;
-use crate::shard::protocol::consensus::Ballot;
+use crate::causality::{Dot, Entry, RoundId};
+use crate::hash::PartitionId;
+use crate::shard::protocol::consensus::{Ballot, Body};
+use crate::shard::protocol::{Message, ReplicaItem};
 use crate::shard::replica::Record;
 
 /// An entry that a replica has accepted.
@@ -41,5 +42,39 @@ impl AcceptedEntry {
     /// Of two entries with the same dots, only the one with the higher rank can be decided.
     pub fn outbids(&self, other: &Self) -> bool {
         self.rank > other.rank
+    }
+}
+
+/// A round of a log, as a broadcast shows it to a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShownRound {
+    pub partition: PartitionId,
+    id: RoundId,
+    /// Whether the broadcast has its entry, instead of its read.
+    pub has_entry: bool,
+}
+
+impl ShownRound {
+    /// Those in a message that read or write a key with this prefix.
+    pub fn all_in(message: &Message, prefix: &[u8]) -> Vec<Self> {
+        let Message::Consensus(envelope) = message.unfenced().1 else { return Vec::new() };
+        let (Body::Append(append) | Body::Offer(append, _)) = &envelope.body else {
+            return Vec::new();
+        };
+        let shown = |id, has_entry| Self { partition: envelope.partition, id, has_entry };
+        let items = append.entry.iter().flat_map(|entry| &entry.items);
+        let items = items.filter(|item| item.key.bytes.starts_with(prefix));
+        let written = items.flat_map(|item| &item.object.entries).filter_map(Entry::round);
+        let mut rounds: Vec<Self> = written.map(|id| shown(id, true)).collect();
+        if let Some((serial, keys)) = &append.read
+            && keys.iter().any(|(key, _)| key.bytes.starts_with(prefix))
+        {
+            rounds.push(shown(append.ballot.round_id(*serial), false));
+        }
+        rounds
+    }
+
+    pub fn is_same_round(self, other: Self) -> bool {
+        (self.partition, self.id) == (other.partition, other.id)
     }
 }

@@ -96,7 +96,7 @@ use crate::time::Mono;
 use client::LogClient;
 pub(crate) use client::routing;
 use env::Env;
-pub use inspect::AcceptedEntry;
+pub use inspect::{AcceptedEntry, ShownRound};
 use leader::POLL_MS;
 use log::ConsensusLog;
 pub(crate) use pages::page_key;
