@@ -16,7 +16,10 @@
 //!
 //! A delete misses a round that none of the replicas that it reads has heard of: to them, that
 //! round could as well have begun after the delete. A restart forgets all rounds but that of the
-//! replica's own vote.
+//! replica's own vote, because remembering a read would cost every round another fsync.
+//!
+//! A delete with a context marks no round. Its client has not seen the round's value, which may be
+//! acknowledged already, and a context never removes what its client has not seen.
 
 use super::retry::DELETED;
 use super::{Actor, ActorExt, Dot, Entry, Object, VersionVector};

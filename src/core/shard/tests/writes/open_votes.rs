@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Item, OnlyIf, Op, Request, WriteContext,
+    BatchKind, Command, Consistency, Expiry, Item, OnlyIf, Op, Reply, Request, WriteContext,
 };
 use crate::cluster::{LEVEL_5, Layout, qualified_zone};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
-use crate::shard::tests::harness::world::{Faults, World, delete, expire, put};
+use crate::shard::tests::harness::world::{Faults, World, delete, expire, get, put};
 
 /// Sites of three nodes, with a counter of 1.
 fn world(sites: usize, seed: u64) -> World {
@@ -175,4 +175,23 @@ fn a_delete_spares_what_a_majority_writes_afterwards() {
     world.publish();
     assert!(world.call(0, increment()).has_written());
     check_after_cut(&mut world, Some("2"), "a later increment");
+}
+
+/// The voter cannot tell this from an increment that is still undecided.
+#[test]
+fn a_delete_with_a_context_spares_an_acknowledged_write_that_it_has_not_seen() {
+    let mut world = world(1, 1);
+    let Reply::Read(read) = world.call(1, get(&counter())) else { panic!("not read") };
+    world.cut.insert((0, 2));
+    let ticket = world.ask(0, 0, increment());
+    while !has_vote(&world, 1) {
+        assert!(world.step_once());
+    }
+    world.cut = [(0, 1), (1, 2)].into();
+    world.publish();
+    pass(&mut world, 3_000);
+    assert!(world.replies[&ticket].has_written() && has_vote(&world, 1));
+    let op = Op::Delete { key: counter(), context: WriteContext::Token(read.context) };
+    assert!(world.call(1, at(Consistency::One, Request::new(op))).has_written());
+    check_after_cut(&mut world, Some("2"), "a delete with a context");
 }
