@@ -10,7 +10,7 @@ use crate::api::convergent::chunks::chunk_key;
 use crate::api::convergent::entries::kind_of;
 use crate::api::convergent::spans::is_split;
 use crate::api::{ConvergentWrite, Fault, Rejection};
-use crate::causality::{Dot, Dots, Entry, Object, VersionVector};
+use crate::causality::{Dot, Dots, Entry, Object, Overwrite, VersionVector};
 use crate::hash::Key;
 use crate::limits::{
     CONVERGENT_BLOCK_WORK_MAX, CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX,
@@ -31,6 +31,8 @@ pub(crate) struct Leader {
     pub(crate) hlc: Hlc,
     pub(crate) unix_ms: u64,
     pub(crate) has_level_4: bool,
+    /// The losers that expire with a string.
+    pub(crate) overwrite: Overwrite,
 }
 
 /// A write that is worked out, and not minted yet.

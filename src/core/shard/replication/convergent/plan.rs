@@ -98,7 +98,11 @@ impl Plan {
             entries.extract_if(.., |it| self.replaced.binary_search(&it.dot).is_ok()).collect();
         for (tag, (path, payload)) in added {
             let entry = Entry::register(leader.take_dot(), leader.hlc, payload);
-            entries.push(Entry { expiry_ms, tag, path, ..entry });
+            let mut entry = Entry { expiry_ms, tag, path, ..entry };
+            if !entry.is_part() {
+                entry.mark_as(leader.overwrite);
+            }
+            entries.push(entry);
         }
         record_resets(entries, gone, (leader.hlc, leader.unix_ms), || leader.take_dot());
     }

@@ -16,7 +16,7 @@ use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at,
 use crate::api::convergent::entries::merged;
 use crate::api::convergent::spans::{Spans, is_split};
 use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
-use crate::causality::{Actor, NodeId, NodeTag, Object, PartitionClock, merge};
+use crate::causality::{Actor, NodeId, NodeTag, Object, Overwrite, PartitionClock, merge};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONVERGENT_ENTRIES_MAX, CONVERGENT_RESTORED_ENTRIES_MAX};
 use crate::redis::Refusal;
@@ -67,7 +67,8 @@ impl Replica {
     fn write(&mut self, edit: Edit, time: usize) -> Result<i64, Fault> {
         let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
         let (next, unix_ms) = (self.partition.peek_dot(), time as u64);
-        let leader = Leader { next, hlc: Hlc(unix_ms), unix_ms, has_level_4: self.has_level_4 };
+        let (has_level_4, overwrite) = (self.has_level_4, Overwrite::AllValues);
+        let leader = Leader { next, hlc: Hlc(unix_ms), unix_ms, has_level_4, overwrite };
         let (head, mut chunks) = (self.object(), Chunks::default());
         if let Some(bytes) = self.head_bytes_max {
             let numbers = write.edit.names().into_iter().map(|name| chunk_of(name));
@@ -373,4 +374,14 @@ fn a_block_that_changes_the_type_is_refused_whole_unless_the_key_is_known_to_be_
     let fault = replica.write(block, 2).unwrap_err();
     assert!(fault.to_string().contains("cannot tell yet"), "{fault}");
     assert_eq!(replica.value().unwrap(), "\x01f\x01v");
+}
+
+#[test]
+fn the_loser_of_a_set_in_a_block_expires_with_it() {
+    let [mut one, mut other] = [1, 2].map(Replica::new);
+    one.write(Edit::Set("old".into(), Expiry::Never), 1).unwrap();
+    other.write(Edit::Block(vec![Edit::Set("new".into(), Expiry::At(100))]), 2).unwrap();
+    one.receive(other.object());
+    assert_eq!(one.stored.live_winner(99).unwrap().payload, "new");
+    assert_eq!(one.stored.live_winner(100), None);
 }

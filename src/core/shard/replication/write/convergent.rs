@@ -16,7 +16,7 @@ use crate::api::convergent::chunks::{chunk_key, chunk_of, chunk_token, members_i
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::is_split;
 use crate::api::{Attempt, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId};
-use crate::causality::{Dot, Entry, Object};
+use crate::causality::{Dot, Entry, Object, Overwrite};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -131,7 +131,7 @@ pub(crate) fn final_fault(request: &Request, fault: Fault) -> Fault {
 /// Applies the write, unless an earlier attempt has, and replies once its quorum has it.
 fn commit(
     cx: &mut Context<'_>,
-    &Admitted { origin, place, needed, identity, done, .. }: &Admitted,
+    &Admitted { origin, place, needed, identity, done, keeps_losers, .. }: &Admitted,
     (request, write): (&Request, &ConvergentWrite),
     (Versions { object, depends_on }, chunks): (Versions, Chunks),
 ) -> Result<(), Fault> {
@@ -150,7 +150,8 @@ fn commit(
         extras.items = repeated_chunks(owned, (&key, stamp), chunks)?;
         (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
-        let leader = Leader { next: owned.peek_dot(), hlc, unix_ms, has_level_4 };
+        let overwrite = if keeps_losers { Overwrite::None } else { cx.view.overwrite(&key) };
+        let leader = Leader { next: owned.peek_dot(), hlc, unix_ms, has_level_4, overwrite };
         let draft = match Draft::new(write, (&object, &chunks), leader) {
             Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
                 let existed = draft.object.has_value();

@@ -50,7 +50,7 @@ pub(super) struct Admitted {
     /// The result of an earlier attempt, if this replica remembers one.
     pub(super) done: Option<Stamp>,
     /// Whether concurrent values of its key are exempt from the cap on losing values.
-    keeps_losers: bool,
+    pub(super) keeps_losers: bool,
 }
 
 /// What a write needs from other replicas before it is applied.
