@@ -347,7 +347,7 @@ impl ReadOp {
             && cx.partitions.belongs_here(partition)
             && !cx.partitions.owned(partition).is_some_and(is_in_doubt)
         {
-            match serve::read_local(cx, partition, &self.key, full_up_to, true) {
+            match serve::read_for_quorum(cx, partition, &self.key, full_up_to) {
                 Local::Answer(answer, depends_on) => {
                     call.state = answer.into();
                     let (witness, clocks_at) =

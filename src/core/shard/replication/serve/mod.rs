@@ -12,7 +12,7 @@ use super::batch::log::is_log_of_deletes;
 use super::{anti_entropy, batch, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Cause};
-use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock};
+use crate::causality::{Actor, ActorExt, Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
@@ -200,7 +200,7 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
     let reports_rounds = write.is_some() && cx.partitions.owned(partition).is_some_and(is_open);
     // A digest has no room for markers.
     let full_up_to = if reports_rounds && full_up_to > 0 { u32::MAX } else { full_up_to };
-    match read_local(cx, partition, key, full_up_to, true) {
+    match read_for_quorum(cx, partition, key, full_up_to) {
         Local::Answer(mut answer, depends_on) => {
             if reports_rounds
                 && let ReadAnswer::Object(object) = &mut answer
@@ -234,6 +234,28 @@ pub(crate) fn session_clocks(
         }
         _ => (None, Seq(0)),
     }
+}
+
+/// [`read_local`] for an answer that is merged with those of other replicas. A value from the log
+/// is loaded even if its payload is not wanted, because their markers may delete its round.
+#[inline]
+pub(crate) fn read_for_quorum(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    full_up_to: u32,
+) -> Local {
+    let needs_round = full_up_to == 0
+        && cx.view.has_level_5()
+        && cx.table.plain_event(key).is_some_and(|dot| dot.actor.is_log());
+    if !needs_round {
+        return read_local(cx, partition, key, full_up_to, true);
+    }
+    let mut local = read_local(cx, partition, key, u32::MAX, true);
+    if let Local::Answer(ReadAnswer::Object(object), _) = &mut local {
+        object.entries.iter_mut().for_each(|entry| entry.shorten(true));
+    }
+    local
 }
 
 /// Reads a key locally. Returns the object, filled in this step, or its digest if the payloads

@@ -8,7 +8,8 @@ use crate::api::{
 use crate::cluster::{LEVEL_5, Layout, qualified_zone};
 use crate::hash::{Key, PartitionId};
 use crate::limits::EXPIRED_KEPT_MS;
-use crate::shard::tests::harness::world::{Faults, World, delete, expire, get, put};
+use crate::shard::protocol::{CallId, Input, Message, Output, ReadAnswer};
+use crate::shard::tests::harness::world::{Faults, World, delete, expire, get, node_id, put};
 
 /// Sites of three nodes, with a counter of 1.
 fn world(sites: usize, seed: u64) -> World {
@@ -194,4 +195,20 @@ fn a_delete_with_a_context_spares_an_acknowledged_write_that_it_has_not_seen() {
     let op = Op::Delete { key: counter(), context: WriteContext::Token(read.context) };
     assert!(world.call(1, at(Consistency::One, Request::new(op))).has_written());
     check_after_cut(&mut world, Some("2"), "a delete with a context");
+}
+
+#[test]
+fn the_answer_to_the_pre_read_of_a_delete_names_the_round_of_its_value() {
+    let mut world = world(1, 1);
+    let round = world.table(1, &counter()).holds(&counter()).entries[0].round().unwrap();
+    let (call, partition, key) = (CallId(1), PartitionId(0), counter());
+    let (full_up_to, left_ms, session, write) = (0, 100, None, None);
+    let message = Message::Read { call, partition, key, full_up_to, left_ms, session, write };
+    let (unit, mut out) = (&mut world.nodes[1].units[0], Output::default());
+    let input = Input::Peer { from: node_id(2), message };
+    unit.shard.step(world.now, input, &mut unit.table, &mut out);
+    let Message::ReadReply { answer: ReadAnswer::Object(object), .. } = &out.messages[0].2 else {
+        panic!("{:?}", out.messages);
+    };
+    assert_eq!((object.entries[0].round(), object.entries[0].payload.len()), (Some(round), 0));
 }
