@@ -77,7 +77,7 @@ impl Entry {
 
 impl Object {
     /// Whether an overwrite hides a sibling at all times.
-    pub(super) fn is_overwritten(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_overwritten(&self, entry: &Entry) -> bool {
         entry.dot.actor.is_log() && self.entries.iter().any(|other| other.overwrites(entry))
     }
 

@@ -103,7 +103,7 @@ impl Document {
         let merged = merged(object);
         let entries = merged.as_ref().map_or(&object.entries[..], std::slice::from_ref);
         let mut values: Vec<(Bytes, u64)> = Vec::with_capacity(entries.len());
-        for entry in entries.iter().filter(|entry| !entry.is_metadata()) {
+        for entry in entries.iter().filter(|it| !it.is_metadata() && !object.is_overwritten(it)) {
             let text = searchable(entry);
             let until_ms =
                 merged.as_ref().map_or_else(|| object.expiry_ms_of(entry), |it| it.expiry_ms);
@@ -253,7 +253,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Actor, Dot, Entry, NodeTag, Overwrite};
+    use crate::causality::{Actor, ActorExt, Dot, Entry, NodeTag, Overwrite};
     use crate::time::Hlc;
 
     #[test]
@@ -266,5 +266,16 @@ mod tests {
         let object = Object { entries: vec![loser, winner], ..Object::default() };
         let document = Document::new(Key::new(BucketId(0), Bytes::from("k")), &object);
         assert_eq!(document.values, [(Bytes::from("old"), 100), (Bytes::from("new"), 100)]);
+    }
+
+    #[test]
+    fn an_overwritten_value_of_the_log_is_left_out() {
+        let dot = |actor| Dot { actor, seq: 1 };
+        let loser = Entry::register(dot(Actor::of_log(1)), Hlc(1), Bytes::from("old"));
+        let mut winner = Entry::register(dot(Actor::new(NodeTag(1), 1)), Hlc(2), "new".into());
+        winner.expiry_ms = 100;
+        winner.mark_as(Overwrite::LogValues);
+        let object = Object { entries: vec![loser, winner], ..Object::default() };
+        assert_eq!(Document::new(Key::plain("k"), &object).values, [(Bytes::from("new"), 100)]);
     }
 }
