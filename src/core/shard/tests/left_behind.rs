@@ -203,16 +203,18 @@ fn a_retry_marker_is_dropped_after_all_replicas_restart() {
 
 #[test]
 fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
-    // From level 3 on, this retry of EXPIRE goes through the log, which sets no marker.
-    let mut world = three_nodes().at_level(2);
+    let mut world = three_nodes();
     written(world.call(0, again(with_id(7, set("v")))));
     world.run_until(world.now.mono.plus_ms(20_000));
     assert!(!held(&mut world, 2).ctx.has_retry_markers());
     let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));
     world.cut = [(0, 1), (0, 2)].into();
     world.publish();
-    written(world.call(0, Request { level: Consistency::One, ..renewal.clone() }));
+    // Both attempts have one level. A majority would take the log, which knows no plain attempt.
+    let renewal = Request { level: Consistency::One, ..renewal };
+    written(world.call(0, renewal.clone()));
     written(world.call(1, again(renewal)));
+    world.run_until(world.now.mono.plus_ms(10));
     written(world.call(2, delete(&key())));
     world.cut.clear();
     world.publish();

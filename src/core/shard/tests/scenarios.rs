@@ -279,23 +279,24 @@ fn the_last_copy_takes_a_new_value_over_a_corrupt_record() {
 
 #[test]
 fn a_rebuilding_replica_stores_writes_but_counts_for_no_read() {
-    // From level 2 on, the log keeps asking the silent replica, so the world never rests.
-    let mut world = three_nodes().at_level(1);
+    let mut world = three_nodes();
     let key = Key::plain("k");
     world.call(0, put(&key, "v", WriteContext::Known));
     world.run();
     // One other replica is not enough to rebuild from, since the third may know more.
     world.nodes[2].is_up = false;
     world.restart_rebuilding(0);
+    // The replica keeps asking for its lost vote, so the world does not rest meanwhile.
+    let wait = |world: &mut World| world.run_until(world.now.mono.plus_ms(10_000));
     let led = written(world.call(0, put(&key, "w", WriteContext::Known)));
     assert_eq!(led.dot.actor.tag(), node_id(1).tag(), "it does not lead");
-    world.run();
+    wait(&mut world);
     assert!(world.is_durable_at(0, &key, led.dot), "it stores");
     let records = world.table(0, &key).log_len();
     for _ in 0..3 {
         let reply = fault(world.call(0, get(&key)));
         assert_eq!(reply.code(), "damaged", "it may not learn from one member what two know");
-        world.run();
+        wait(&mut world);
         assert_eq!(world.table(0, &key).log_len(), records, "reads write nothing new");
     }
     world.restart(2);

@@ -5,6 +5,7 @@ use crate::api::{
     Attempt, BatchKind, Fault, Item, Known, Op, Read, Reply, Request, RequestId, WriteContext,
     Written,
 };
+use crate::cluster::LEVEL_MAX;
 use crate::hash::Key;
 use crate::shard::protocol::{CallId, Input, Message};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
@@ -247,23 +248,12 @@ fn a_forwarded_write_with_a_current_id_reads_no_other_replica() {
 
 #[test]
 fn a_slow_leader_backdates_its_write_below_writes_that_it_missed() {
-    // From level 3 on, a late write reads a majority first.
-    let mut world = World::new(1, 10, 1, 3, 1, CALM).at_level(2);
-    let key = Key::plain("k");
-    let (_, replica_set) = world.place(&key);
-    let request = of_coordinator(&world, &key);
-    let now = world.now.mono;
-    world.run_until(now.plus_ms(300));
-    world.cut.extend(
-        [(replica_set[0], replica_set[1]), (replica_set[0], replica_set[2])]
-            .map(|(a, b)| (a.min(b), a.max(b))),
-    );
-    forward(&mut world, replica_set[1], 6, &request);
-    world.call(replica_set[1], put(&key, "2", WriteContext::Known));
-    world.run_until(now.plus_ms(310));
-    forward(&mut world, replica_set[0], 5, &request);
-    world.heal();
-    assert_eq!(values(world.call(replica_set[2], get(&key)))[0], b"2");
+    // From level 3 on, only a write to less than a majority is applied without a read.
+    for (feature_level, w) in [(2, 2), (LEVEL_MAX, 1), (LEVEL_MAX, 2)] {
+        let world = World::new(1, 10, 1, 3, 1, CALM).at_level(feature_level);
+        let first = Request { w: Some(w), ..of_coordinator(&world, &Key::plain("k")) };
+        assert_eq!(after_a_pause(world, &first)[0], b"2", "level {feature_level}, w {w}");
+    }
 }
 
 /// When a batch was retried, the value that had replaced it was replicated without its payload,
