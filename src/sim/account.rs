@@ -125,6 +125,9 @@ pub(crate) fn close(world: &mut World) -> Account {
     let (env, truth) = (&mut world.env, &world.truth);
     let mut books = std::mem::take(&mut env.books);
     books.excuses(LOST_WRITE, truth.history.excused() > 0);
+    for (reason, applies) in truth.history.exemptions() {
+        books.excuses(reason, applies);
+    }
     let (options, tally, extras) = (&env.options, env.tally, env.options.log.extras);
     let has_requests = options.clients > 0 || world.scenario.operations() > 0;
     let is_causal = !env.has_primary();

@@ -174,7 +174,12 @@ pub(crate) fn check_acknowledged(
             .flat_map(|dot| truth.history.empty_retries(partition, key, dot));
         retries.any(|retry| is_enough(&count(&[retry])))
     };
-    if !copies.is_empty() && !copies.iter().any(is_enough) && !is_empty_retry() {
+    if copies.is_empty() || copies.iter().any(is_enough) {
+        return;
+    }
+    if is_empty_retry() {
+        truth.history.has_counted_empty_retry = true;
+    } else {
         let text = format!(
             "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
              copies on disk are {copies:?}",
@@ -204,12 +209,15 @@ pub(crate) fn check_acknowledged_in_sites(
             let has = |place| dots.iter().any(|&dot| truth.is_kept(place, (partition, dot), &key));
             places.iter().filter(|&&place| has(place)).count()
         };
-        let copies = |&dot: &Dot| {
-            let retries = truth.history.empty_retries(partition, &key, dot).into_iter();
-            let own = count(&truth.history.descendants(partition, &key, dot));
-            retries.map(|retry| count(&[retry])).fold(own, usize::max)
+        let copies = |&dot: &Dot| count(&truth.history.descendants(partition, &key, dot));
+        let Some(copies) = dots.iter().map(copies).max().filter(|&it| it <= replicas / 2) else {
+            continue;
         };
-        if let Some(copies) = dots.iter().map(copies).max().filter(|&it| it <= replicas / 2) {
+        let retries = dots.iter().flat_map(|&it| truth.history.empty_retries(partition, &key, it));
+        let copies = retries.map(|retry| count(&[retry])).fold(copies, usize::max);
+        if copies > replicas / 2 {
+            truth.history.has_counted_empty_retry = true;
+        } else {
             let text = format!(
                 "write {} was acknowledged, but is on {copies} of the {replicas} replicas in {}",
                 id.0,

@@ -25,16 +25,15 @@ const PURGE_US: u64 = 20_000_000;
 
 /// Checks every acknowledged quorum write.
 pub(crate) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
-    let mut writes = truth.history.quorum_writes();
-    let stale = writes.find_map(|id| stale_read(truth, hosts, id));
-    drop(writes);
+    let writes: Vec<WriteId> = truth.history.quorum_writes().collect();
+    let stale = writes.into_iter().find_map(|id| unexcused_stale_read(truth, hosts, id));
     report_stale(truth, stale);
 }
 
 /// Checks a write that was just acknowledged.
 pub(crate) fn audit_reads_of(truth: &mut GroundTruth, hosts: &Hosts, id: WriteId) {
     if truth.ring.has_changed() {
-        let stale = stale_read(truth, hosts, id);
+        let stale = unexcused_stale_read(truth, hosts, id);
         report_stale(truth, stale);
     }
 }
@@ -55,8 +54,25 @@ pub(crate) fn on_rebuilt(truth: &mut GroundTruth, hosts: &Hosts, place: Place, s
     }
 }
 
+/// A [`stale_read`] that would miss the empty retries of the write too.
+fn unexcused_stale_read(
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    id: WriteId,
+) -> Option<(Key, String)> {
+    stale_read(truth, hosts, id, false)?;
+    let stale = stale_read(truth, hosts, id, true);
+    truth.history.has_counted_empty_retry |= stale.is_none();
+    stale
+}
+
 /// Describes a quorum read, of all replicas or of one site, that would miss this write.
-fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, String)> {
+fn stale_read(
+    truth: &GroundTruth,
+    hosts: &Hosts,
+    id: WriteId,
+    counts_retries: bool,
+) -> Option<(Key, String)> {
     let (key, reach) = truth.history.quorums_of(id)?;
     let partition = truth.partition(key);
     let dots: Vec<Dot> = truth.history.dots_of(id).collect();
@@ -72,7 +88,7 @@ fn stale_read(truth: &GroundTruth, hosts: &Hosts, id: WriteId) -> Option<(Key, S
         // A replica that knows a successor of the write need not know the write itself.
         let expired = dots.iter().flat_map(|&dot| truth.history.expired_attempts(partition, dot));
         let empty = dots.iter().flat_map(|&dot| truth.history.empty_retries(partition, key, dot));
-        let attempts = dots.iter().copied().chain(expired).chain(empty);
+        let attempts = dots.iter().copied().chain(expired).chain(empty.filter(|_| counts_retries));
         let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
         let descendants: Vec<Dot> = descendants.collect();
         let stale = readable_without(truth, hosts, read, &descendants);

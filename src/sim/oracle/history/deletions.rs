@@ -81,7 +81,12 @@ impl History {
     }
 
     /// Whether a plain delete has marked a value from the log, after its request had begun.
-    fn was_overtaken(&self, partition: PartitionId, facts: &Facts, entry: &Entry) -> bool {
+    pub(super) fn was_overtaken(
+        &self,
+        partition: PartitionId,
+        facts: &Facts,
+        entry: &Entry,
+    ) -> bool {
         if !entry.dot.actor.is_log() || !facts.notes.deletes(entry) {
             return false;
         }

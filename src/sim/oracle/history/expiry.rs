@@ -62,6 +62,8 @@ impl History {
             })
             .collect();
         for (dot, at_ms) in losers {
+            let first_ms = self.first_loser_expiry_ms.get_or_insert(at_ms);
+            *first_ms = at_ms.min(*first_ms);
             if at_ms <= self.unix_ms {
                 self.end((home, dot));
             } else {

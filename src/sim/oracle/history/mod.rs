@@ -10,6 +10,7 @@
 mod causal_past;
 mod deletions;
 mod dots;
+mod exemptions;
 mod expiry;
 mod forged;
 pub(super) mod levels;
@@ -119,6 +120,10 @@ pub struct History {
     forgetful: BTreeSet<Place>,
     /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
+    /// The earliest time at which a loser expires with its winner.
+    first_loser_expiry_ms: Option<u64>,
+    /// Whether a write has passed O1 or Q2 only by the event of an empty retry.
+    pub(crate) has_counted_empty_retry: bool,
     /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
     /// The most advanced wall clock of any node.
