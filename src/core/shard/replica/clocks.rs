@@ -21,6 +21,8 @@ pub(crate) struct Clocks {
     /// What the control plane knows about this node's wall clock.
     pub(crate) check: ClockCheck,
     pub(crate) median: MedianClock,
+    /// The highest wall-clock time of a purge since startup, in milliseconds.
+    pub(crate) highest_purge_ms: u64,
 }
 
 impl Clocks {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::harness::world::{Faults, World, delete, put};
-use crate::api::WriteContext;
+use crate::api::{Expiry, Op, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::CONTENT_CHECK_PAUSE_MS;
 
@@ -90,5 +90,28 @@ fn an_idle_shard_exchanges_two_messages_for_each_pause_and_none_below_level_5() 
         world.sent.clear();
         run_for(&mut world, 10 * CONTENT_CHECK_PAUSE_MS);
         assert_eq!(world.sent.values().sum::<u64>(), 3 * 10 * messages, "{:?}", world.sent);
+    }
+}
+
+#[test]
+fn a_lost_value_with_a_ttl_is_restored_unless_a_fast_clock_may_have_purged_it() {
+    for (lead_ms, restored) in [(100_000, 1), (7_200_000, 0)] {
+        let (mut world, _) = world(5, 0, 500);
+        let set = |name: &'static str, ms| {
+            let (context, expiry) = (WriteContext::Known, Expiry::After(ms));
+            Request::new(Op::Put { key: Key::plain(name), value: name.into(), context, expiry })
+        };
+        world.call(0, set("purged", 1_000));
+        world.clock_lead_ms = lead_ms;
+        run_for(&mut world, 12_000);
+        world.clock_lead_ms = 0;
+        run_for(&mut world, 1_000);
+        world.call(0, set("lost", 3_600_000));
+        run_for(&mut world, 100);
+        let key = Key::plain("lost");
+        world.table(1, &key).lose(&key);
+        run_for(&mut world, 5_000);
+        assert_eq!(repairs(&world), [0, restored, 0]);
+        assert_eq!(world.table(1, &key).holds(&key).has_value(), restored == 1);
     }
 }

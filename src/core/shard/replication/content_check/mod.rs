@@ -17,9 +17,11 @@ pub(crate) mod compare;
 mod repair;
 mod verdict;
 
+use std::collections::BTreeMap;
+
 use rand::RngExt;
 
-use crate::causality::NodeId;
+use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONTENT_CHECK_KEYS_MAX, WRITE_TIMEOUT_MS};
 use crate::shard::calls::Context;
@@ -43,6 +45,9 @@ pub(crate) struct ContentCheck {
     cursor: Option<Token>,
     /// When it begins; `None` while a range is being checked.
     pub(crate) deadline: Option<Mono>,
+    /// The clock of each partition when it was first found ready. An earlier process or holder may
+    /// have purged the values of these events.
+    inherited: BTreeMap<PartitionId, PartitionClock>,
     /// The number of keys that were repaired since startup.
     pub(crate) repairs: u64,
     /// Those of the last range that had any.
@@ -63,12 +68,23 @@ impl ContentCheck {
             self.cursor = Some(Token(cx.random.random()));
             self.deadline = Some(cx.now.mono.plus_ms(STARTUP_PAUSES * pause_ms));
         }
+        if self.cursor.is_some() {
+            self.note_ready_partitions(cx);
+        }
+    }
+
+    fn note_ready_partitions(&mut self, cx: &Context<'_>) {
+        self.inherited.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());
+        for owned in cx.partitions.iter().filter(|it| it.may(Duty::BeSource)) {
+            self.inherited.entry(owned.id()).or_insert_with(|| owned.clock().clone());
+        }
     }
 
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         if self.deadline.take_if(|deadline| *deadline <= cx.now.mono).is_none() {
             return;
         }
+        self.note_ready_partitions(cx);
         let Some((range, peer)) = self.next_range(cx) else { return self.pause(cx) };
         self.move_past(cx, range);
         CompareOp::begin(cx, range, peer);

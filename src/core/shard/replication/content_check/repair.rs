@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use super::verdict::corrected;
+use super::verdict::{Purges, corrected};
 use super::{ContentCheck, TIMEOUT_MS};
 use crate::api::Cause;
 use crate::causality::{Dots, NodeId, Object, PartitionClock};
@@ -190,9 +190,13 @@ impl RepairOp {
     /// Rewrites the keys whose copy here is wrong.
     fn repair(&mut self, cx: &mut Context<'_>, check: &mut ContentCheck) {
         let mut repaired = Vec::new();
+        let purges = Purges {
+            until_ms: cx.clocks.highest_purge_ms.max(cx.now.unix_ms),
+            inherited: check.inherited.get(&self.partition).unwrap_or(&self.clock),
+        };
         for (key, copies) in mem::take(&mut self.suspects) {
             let Some(copies) = copies.into_iter().collect::<Option<Vec<_>>>() else { continue };
-            let Some(object) = corrected(&copies, &self.clock) else { continue };
+            let Some(object) = corrected(&copies, &self.clock, purges) else { continue };
             let is_free = cx.may(Duty::StoreValues)
                 && !cx.queues.parked.blocks(key.token)
                 && !cx.repairs.corrupt.contains_key(&key.token);

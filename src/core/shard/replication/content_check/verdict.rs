@@ -10,17 +10,32 @@
 //! * Of different contents under one dot, the most frequent wins. In a tie each replica keeps its
 //!   own, since either may be the only right one.
 //!
-//! A difference that a purge can explain is left alone. That includes every missing version of a
-//! key with a TTL: a fast clock may have purged it, and a purged value must not return.
+//! A difference that a purge can explain is left alone, because a purged value must not return. A
+//! fast clock can purge a value at any time, and a replica knows only its own purges since startup.
+//! So a version of a key with a TTL is restored only if all others hold it, and [`Purges`] shows
+//! that this replica has not purged it.
 
 use std::collections::BTreeSet;
 
 use crate::causality::{Dot, Entry, Object, PartitionClock, VersionVector};
 use crate::planted::{ExtraBug, planted};
 
+/// What this replica may have purged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Purges<'a> {
+    /// Any value that expires by this time.
+    pub(super) until_ms: u64,
+    /// The values of these events, whenever they expire.
+    pub(super) inherited: &'a PartitionClock,
+}
+
 /// The object that must replace the first of the filled `copies`, if that one is wrong. `clock` has
 /// the events of all their holders.
-pub(super) fn corrected(copies: &[Object], clock: &PartitionClock) -> Option<Object> {
+pub(super) fn corrected(
+    copies: &[Object],
+    clock: &PartitionClock,
+    purges: Purges<'_>,
+) -> Option<Object> {
     let (own, mut right, mut dots) = (copies.first()?, Object::default(), BTreeSet::new());
     for copy in copies {
         right.ctx.join(&copy.ctx);
@@ -28,7 +43,12 @@ pub(super) fn corrected(copies: &[Object], clock: &PartitionClock) -> Option<Obj
     }
     right.entries.extend(dots.into_iter().filter_map(|dot| elected(copies, dot, clock)).cloned());
     let may_be_purged = |dot| {
-        copies.iter().any(|copy| version(copy, dot).is_some() && copy.expiries().next().is_some())
+        let holding = || copies.iter().filter(move |copy| version(copy, dot).is_some());
+        let is_only_missing_here =
+            version(own, dot).is_none() && holding().count() + 1 == copies.len();
+        holding().flat_map(Object::expiries).any(|at_ms| {
+            !is_only_missing_here || at_ms <= purges.until_ms || purges.inherited.contains(dot)
+        })
     };
     let differs = |entry: &Entry, other: &Object| match version(other, entry.dot) {
         Some(theirs) => !is_same(entry, theirs),
@@ -90,7 +110,9 @@ mod tests {
     }
 
     fn verdict<const N: usize>(copies: [&Object; N]) -> Option<Object> {
-        corrected(&copies.map(Object::clone), &PartitionClock::upto(&copy(&[]).ctx))
+        let inherited = &PartitionClock::upto(&[dot(1)].into_iter().collect());
+        let purges = Purges { until_ms: 9, inherited };
+        corrected(&copies.map(Object::clone), &PartitionClock::upto(&copy(&[]).ctx), purges)
     }
 
     #[test]
@@ -127,7 +149,13 @@ mod tests {
         held.entries[0].expiry_ms = 9;
         assert_eq!(verdict([&purged, &held, &held]), None);
         assert_eq!(verdict([&held, &purged, &purged]), None);
-        assert_eq!(verdict([&stale, &held, &held]), Some(held));
+        assert_eq!(verdict([&stale, &held, &held]).as_ref(), Some(&held));
+        held.entries[0].expiry_ms = 10;
+        assert_eq!(verdict([&purged, &held, &held]).as_ref(), Some(&held));
+        assert_eq!(verdict([&purged, &purged, &held, &held, &held]), None);
+        assert_eq!(verdict([&held, &purged, &purged]), None);
+        held.entries[0].dot = dot(1);
+        assert_eq!(verdict([&purged, &held, &held]), None, "it is older than this process");
     }
 
     #[test]

@@ -107,6 +107,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
         }
     }
     if !records.is_empty() {
+        cx.clocks.highest_purge_ms = cx.clocks.highest_purge_ms.max(cx.now.unix_ms);
         cx.counters.expired += count(&records);
         let is_hidden = |it: &&Record| has_only_expired(&it.object, cx.now.unix_ms);
         let hidden = records.iter().map(|it| &**it).find(is_hidden).map(|it| it.key.bucket);
