@@ -49,6 +49,7 @@ pub mod report;
 mod resp;
 #[cfg(test)]
 mod restarts;
+mod ring_failures;
 mod run;
 mod scenario;
 mod search;

@@ -30,6 +30,7 @@ use super::oracle::availability::Probers;
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
 use super::rehearsal::clients::RedisClients;
+use super::ring_failures::RingProbers;
 use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::subscribers::PubSub;
@@ -60,6 +61,7 @@ pub(super) struct Clients {
     timed: Range<usize>,
     pub(super) races: Races,
     pub(super) probers: Probers,
+    ring_probers: RingProbers,
     pub(super) pubsub: PubSub,
     pub(super) uploads: Uploads,
     pub(super) backups: Backups,
@@ -82,7 +84,8 @@ impl Clients {
         let racers = after(&random, extras.racers.into());
         let partitioner = after(&racers, (extras.racers > 0 && extras.single_partition).into());
         let probers = after(&partitioner, extras.probers.into());
-        let pubsub = after(&probers, (extras.subscribers + extras.subscribers.min(1)).into());
+        let ring_probers = after(&probers, extras.ring_probers.into());
+        let pubsub = after(&ring_probers, (extras.subscribers + extras.subscribers.min(1)).into());
         let uploads =
             after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
         let backups =
@@ -110,6 +113,7 @@ impl Clients {
             timed: racers.start..consumers.end,
             races: Races::new(racers, partitioner.last(), &env.rng),
             probers: Probers::new(probers),
+            ring_probers: RingProbers::new(ring_probers),
             pubsub: PubSub::new(pubsub),
             uploads: Uploads::new(uploads),
             backups: Backups::new(backups),
@@ -126,9 +130,10 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 11] = [
+        let all: [&mut dyn ClientFamily; 12] = [
             &mut self.races,
             &mut self.probers,
+            &mut self.ring_probers,
             &mut self.pubsub,
             &mut self.uploads,
             &mut self.backups,

@@ -127,6 +127,7 @@ impl<'a> Planner<'a> {
                 at_us += self.rng.random_range(1..2 * every_us);
             }
         }
+        steps.extend(crate::ring_failures::plan::draw_steps(options));
         // Drop recoveries scheduled after the end; the end of the run heals everything.
         steps.retain(|step| step.at_us <= span_us);
         steps.order_by_key(|step| step.at_us);

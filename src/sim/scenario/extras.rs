@@ -35,6 +35,12 @@ pub struct Extras {
     pub(crate) journal_bytes: usize,
     /// Redis clients that check that a healthy majority serves writes through the log.
     pub(crate) probers: u8,
+    /// Redis clients that check that one failure during a ring change stops nothing.
+    pub(crate) ring_probers: u8,
+    /// Whether the run draws one ring change, and the failure of one node during it.
+    pub(crate) ring_failure: bool,
+    /// Each node's rate limit for anti-entropy and transfers; 0 means the usual one.
+    pub(crate) sync_bytes_per_s: u64,
     /// Redis clients that subscribe to the messages of one more.
     pub(crate) subscribers: u8,
     /// The size of the pages of collections; 0 means the usual one.
@@ -80,6 +86,7 @@ pub impl Options {
             || self.search
             || self.log.transactions > 0
             || self.log.extras.chain_writers > 0
+            || self.log.extras.ring_probers > 0
             || others != [0; 7]
     }
 

@@ -77,12 +77,13 @@ impl Options {
     }
 
     /// The workloads that need more than level 1: the level, the setting and its value.
-    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 9] {
+    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 10] {
         let extras = &mut self.log.extras;
         [
             (2, "transactions", &mut self.log.transactions),
             (2, "probers", &mut extras.probers),
             (3, "subscribers", &mut extras.subscribers),
+            (3, "ring_probers", &mut extras.ring_probers),
             (3, "racers", &mut extras.racers),
             (3, "mergers", &mut extras.mergers),
             (3, "cachers", &mut extras.cachers),

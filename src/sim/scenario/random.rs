@@ -97,6 +97,7 @@ pub impl Scenario {
         }
         options.log.extras.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
+        crate::ring_failures::plan::draw_options(&mut options);
         options.draw_level();
         Self::of(format!("random seed {seed}"), options)
     }

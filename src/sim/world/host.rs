@@ -276,7 +276,10 @@ impl Host {
         let sync = SyncConfig {
             dots_named: options.dots_named,
             range_keys: options.range_keys,
-            bytes_per_s: config.sync_bytes_per_s,
+            bytes_per_s: match options.log.extras.sync_bytes_per_s {
+                0 => config.sync_bytes_per_s,
+                given => given,
+            },
         };
         let page_bytes = Some(options.log.extras.page_bytes).filter(|&bytes| bytes > 0);
         let journal_bytes = Some(options.log.extras.journal_bytes).filter(|&bytes| bytes > 0);

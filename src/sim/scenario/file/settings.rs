@@ -101,6 +101,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "range_keys", (1, limits::PAGE_KEYS_MAX as u64), |o| {
         Slot::Short(&mut o.range_keys)
     }),
+    // Each node's rate limit for anti-entropy and transfers; 0 is that of a real node.
+    setting("cluster", "sync_bytes_per_s", ANY, |o| Slot::Long(&mut o.log.extras.sync_bytes_per_s)),
     // Each node's space for hints.
     setting("cluster", "hint_bytes", ANY, |o| Slot::Long(&mut o.hint_bytes)),
     // Message latency, such as `"1ms..20ms"`.
@@ -196,6 +198,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
     // Further clients that require a healthy majority to serve writes through the log (V2).
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
+    // Further clients whose requests must survive one failure during a ring change (R3).
+    setting("random", "ring_probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.ring_probers)),
+    // Whether the ring changes once, and one node crashes or pauses meanwhile.
+    setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
     // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
     // Batches in ten that wait for one replica only.
