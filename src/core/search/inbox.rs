@@ -253,7 +253,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Actor, ActorExt, Dot, Entry, NodeTag, Overwrite};
+    use crate::causality::{Actor, Dot, Entry, NodeTag, Overwrite};
     use crate::time::Hlc;
 
     #[test]

@@ -203,18 +203,21 @@ fn a_retry_marker_is_dropped_after_all_replicas_restart() {
 
 #[test]
 fn a_settled_retry_marker_is_renewed_when_the_expiry_changes() {
-    let mut world = three_nodes();
+    check_retried_expire(three_nodes(), Consistency::One);
+    // From level 3 on, this retry would go through the log, which knows no plain attempt.
+    check_retried_expire(three_nodes().at_level(2), Consistency::Sloppy);
+}
+
+/// The first attempt is at `one` and is left behind, and the retry is at `level`.
+fn check_retried_expire(mut world: World, level: Consistency) {
     written(world.call(0, again(with_id(7, set("v")))));
     world.run_until(world.now.mono.plus_ms(20_000));
     assert!(!held(&mut world, 2).ctx.has_retry_markers());
     let renewal = with_id(8, expire(&key(), Expiry::After(3_600_000), OnlyIf::default()));
     world.cut = [(0, 1), (0, 2)].into();
     world.publish();
-    // Both attempts have one level. A majority would take the log, which knows no plain attempt.
-    let renewal = Request { level: Consistency::One, ..renewal };
-    written(world.call(0, renewal.clone()));
-    written(world.call(1, again(renewal)));
-    world.run_until(world.now.mono.plus_ms(10));
+    written(world.call(0, Request { level: Consistency::One, ..renewal.clone() }));
+    written(world.call(1, Request { level, ..again(renewal) }));
     written(world.call(2, delete(&key())));
     world.cut.clear();
     world.publish();

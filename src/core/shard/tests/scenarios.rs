@@ -288,7 +288,9 @@ fn a_rebuilding_replica_stores_writes_but_counts_for_no_read() {
     world.restart_rebuilding(0);
     // The replica keeps asking for its lost vote, so the world does not rest meanwhile.
     let wait = |world: &mut World| world.run_until(world.now.mono.plus_ms(10_000));
-    let led = written(world.call(0, put(&key, "w", WriteContext::Known)));
+    // A leader that is cut off from a member would first have to read a majority for `quorum`.
+    let write = Request { level: Consistency::One, ..put(&key, "w", WriteContext::Known) };
+    let led = written(world.call(0, write));
     assert_eq!(led.dot.actor.tag(), node_id(1).tag(), "it does not lead");
     wait(&mut world);
     assert!(world.is_durable_at(0, &key, led.dot), "it stores");
