@@ -108,6 +108,7 @@ pub const NAMES: &[&str] = &[
     "a rebuild waited for every holder",
     "a restart skipped a rebuild that was done",
     "a full replica caught up from its reserve",
+    "a full owner lacked writes of an old owner",
     "a replicated write changed nothing",
     "anti-entropy pushed missed writes to a replica",
     "a gateway repaired another site",

@@ -400,6 +400,10 @@ bugs! {
     /// A full replica refuses to catch up with a log that has no majority without it. Expected
     /// replies.
     FullReplicaStaysBehind = "full-replica-stays-behind",
+    /// An old owner waits until full owners have stored the writes that they lack. R3.
+    JoinWaitsForFullOwners = "join-waits-for-full-owners",
+    /// A node copies a partition back from replicas that lack writes which it has purged. D1.
+    RegainedCopyIncomplete = "regained-copy-incomplete",
     /// A replica takes over the retirement of actors although it lacks some of their events. D1.
     ActorsRetiredAlone = "actors-retired-alone",
     /// The evaluator counts the fields that HSET has changed instead of those that it has added.
