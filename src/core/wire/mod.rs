@@ -163,6 +163,7 @@ impl Connection {
         let mut call = self.next_call(now, buffer);
         if let Some(call) = &mut call {
             call.decoded_at = now;
+            call.timeline.work = diagnostics::Work::of(call.requests());
             self.last = Some((call.command, now));
             self.session.note_call();
             self.sample(call, now);
@@ -299,6 +300,7 @@ impl Connection {
         }
         let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
+        let timeline = call.timeline;
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
@@ -333,7 +335,7 @@ impl Connection {
         if let Some(counters) = &self.counters {
             let answered = Answered::of(out.get(start..).unwrap_or_default());
             counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
-            self.log_if_slow(excerpt, decoded_at, facts);
+            self.log_if_slow(excerpt, (decoded_at, &timeline), facts);
         }
     }
 }

@@ -16,6 +16,7 @@ use peerage_core::config::Durability;
 use peerage_core::shard::ShardId;
 use peerage_core::store::{Disk, DiskOp, Event, FileName, IoId, Wal, WalBatch, WalExt};
 use peerage_core::time::Mono;
+use peerage_core::wire::GaugesExt;
 
 use super::control::ControlMail;
 use super::shard::Mail;
@@ -71,9 +72,12 @@ impl WalDisk {
         for (id, sync) in self.syncs.drain(..) {
             let began = shared.clock.mono();
             shared.health.set_disk_busy(Some(began));
+            shared.stats.gauges.fsyncs().begin(began);
             self.done.push_back((id, self.files.perform(sync)));
             shared.health.set_disk_busy(None);
-            let took_us = shared.clock.mono().0 - began.0;
+            let ended = shared.clock.mono();
+            shared.stats.gauges.fsyncs().end(ended);
+            let took_us = ended.0 - began.0;
             shared.wal.record_sync(took_us);
             shared.stats.fsyncs.observe(took_us);
         }

@@ -130,6 +130,7 @@ pub(super) const SLOWLOG: &[Subcommand] = &[
     HELP,
     sub("len", 2, "", "returns the number of entries"),
     sub("reset", 2, "", "removes all entries"),
+    sub("waits", -2, "[count]", "like GET, and adds what each command waited for"),
 ];
 
 pub(in crate::redis) const XGROUP: &[Subcommand] = &[

@@ -15,7 +15,7 @@ use std::vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::diagnostics::Excerpt;
+use super::diagnostics::{Excerpt, Timeline};
 use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
@@ -64,6 +64,7 @@ pub struct Call {
     pub(super) command: CommandId,
     /// When its latency begins; never, if no client sent it.
     pub(super) decoded_at: Mono,
+    pub(super) timeline: Timeline,
     /// The slot of the first key of a Redis command, for a redirection.
     pub(super) slot: Option<u16>,
     /// The level and the bucket that the connection had for a Redis command.
@@ -188,6 +189,7 @@ impl Call {
             asked,
             command,
             decoded_at,
+            timeline: Timeline::default(),
             slot: None,
             consistency: (None, BucketId::default()),
             level: pages::Level::default(),

@@ -4,6 +4,7 @@
 mod excerpt;
 mod sampler;
 mod slow_log;
+mod waits;
 
 use core::net::SocketAddr;
 
@@ -19,6 +20,7 @@ pub(super) use sampler::span_ms;
 use slow_log::SlowCommand;
 pub(crate) use slow_log::SlowLog;
 pub use slow_log::SlowLogSettings;
+pub(super) use waits::{Timeline, Work};
 
 /// Samples of what the clients of a node have asked for lately.
 #[derive(Debug, Default)]
@@ -76,15 +78,22 @@ impl Connection {
     }
 
     /// Adds a command that was just answered to the slow log, if it took long enough.
-    pub(super) fn log_if_slow(&mut self, excerpt: Excerpt, decoded_at: Mono, facts: &Facts<'_>) {
+    pub(super) fn log_if_slow(
+        &mut self,
+        excerpt: Excerpt,
+        (decoded_at, timeline): (Mono, &Timeline),
+        facts: &Facts<'_>,
+    ) {
         let (log, now) = (&facts.gauges.slow_log, facts.now);
-        let duration_us = now.mono.0.saturating_sub(decoded_at.max(self.unblocked_at).0);
+        let began = decoded_at.max(self.unblocked_at);
+        let duration_us = now.mono.0.saturating_sub(began.0);
         match excerpt {
             Excerpt::Blocking => self.unblocked_at = now.mono,
             Excerpt::Words(words) if log.is_slow(duration_us) => log.add(SlowCommand {
                 unix_s: now.unix_ms / 1_000,
                 duration_us,
                 words,
+                waits: timeline.waits(began, facts),
                 addr: self.remote,
                 name: self.client_name(),
             }),

@@ -8,6 +8,8 @@
 //!
 //! * The time runs from the request to its reply. It includes waiting for replicas, for the disk,
 //!   for earlier commands of the pipeline, and for a client that does not read its replies.
+//! * `SLOWLOG WAITS` adds those waits as a seventh field. Client libraries reject an entry of
+//!   `SLOWLOG GET` that has one.
 //! * `EXEC` has the time of its whole transaction, and is followed by the keys. The commands of a
 //!   script have no entries.
 //! * A newline-JSON or HTTP request shows its command and keys. An HTTP client has the port 0.
@@ -23,6 +25,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::excerpt::Words;
+use super::waits::Waits;
 use crate::limits::SLOW_LOG_BYTES_MAX;
 use crate::redis::Value;
 
@@ -45,6 +48,7 @@ pub(super) struct SlowCommand {
     pub(super) unix_s: u64,
     pub(super) duration_us: u64,
     pub(super) words: Words,
+    pub(super) waits: Waits,
     pub(super) addr: Option<SocketAddr>,
     pub(super) name: Bytes,
 }
@@ -87,10 +91,10 @@ impl SlowLog {
         state.trim();
     }
 
-    /// The newest entries, as SLOWLOG GET returns them.
-    pub(in crate::wire) fn newest(&self, count: usize) -> Vec<Value> {
+    /// The newest entries, as SLOWLOG GET or SLOWLOG WAITS returns them.
+    pub(in crate::wire) fn newest(&self, count: usize, with_waits: bool) -> Vec<Value> {
         let entries: Vec<_> = self.lock().entries.iter().take(count).cloned().collect();
-        entries.into_iter().map(|(id, command)| command.into_value(id)).collect()
+        entries.into_iter().map(|(id, command)| command.into_value(id, with_waits)).collect()
     }
 
     pub(in crate::wire) fn len(&self) -> usize {
@@ -135,15 +139,17 @@ impl SlowCommand {
         size_of::<(u64, Self)>() + self.words.memory_bytes() + self.name.len()
     }
 
-    fn into_value(self, id: u64) -> Value {
+    fn into_value(self, id: u64, with_waits: bool) -> Value {
         let number = |number: u64| Value::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-        Value::Array(vec![
+        let mut fields = vec![
             number(id),
             number(self.unix_s),
             number(self.duration_us),
             Value::Array(self.words.shown().into_iter().map(Value::Bulk).collect()),
             Value::Bulk(self.addr.map(|addr| addr.to_string()).unwrap_or_default().into()),
             Value::Bulk(self.name),
-        ])
+        ];
+        fields.extend(with_waits.then(|| self.waits.into_value()));
+        Value::Array(fields)
     }
 }

@@ -25,6 +25,7 @@ use crate::cluster::View;
 use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::time::Mono;
 use locks::{Footprint, LockTable, Mode};
 
 /// The calls of one connection that have not been answered yet.
@@ -50,6 +51,8 @@ pub struct Pipeline {
     partitions: Option<u16>,
     /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
     held_bytes: usize,
+    /// See [`Pipeline::set_now`].
+    now: Mono,
 }
 
 /// Names one request of one call.
@@ -96,7 +99,14 @@ impl Pipeline {
             unlocked: None,
             partitions: None,
             held_bytes: 0,
+            now: Mono(0),
         }
+    }
+
+    /// Sets the time at which the next calls start and end, for the slow log.
+    #[inline]
+    pub fn set_now(&mut self, now: Mono) {
+        self.now = now;
     }
 
     /// Appends a call that was decoded from `decoded_bytes` bytes, at a node with this `view`.
@@ -165,7 +175,9 @@ impl Pipeline {
     /// The next request that may be submitted, the oldest call's first. Ask again after each reply.
     pub fn next_request(&mut self) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
-        if self.entry(number).share.is_some()
+        let (now, entry) = (self.now, self.entry(number));
+        entry.call.timeline.on_request(now);
+        if entry.share.is_some()
             && let Some(request) = self.start_run(number)
         {
             self.runnable.pop_front();
@@ -322,7 +334,8 @@ impl Pipeline {
     /// Releases the locks of a call. Calls that get their last lock start, or join `refused`.
     fn release(&mut self, number: u64, refused: &mut Vec<u64>) {
         self.open -= 1;
-        let entry = self.entry(number);
+        let (now, entry) = (self.now, self.entry(number));
+        entry.call.timeline.ended_at = now;
         let (footprint, is_unknown) = (entry.footprint.take(), entry.is_unknown);
         let footprint = footprint.expect("a call ends once");
         if self.unlocked.is_some() {
@@ -339,6 +352,7 @@ impl Pipeline {
             if entry.awaited_locks > 0 {
                 continue;
             }
+            entry.call.timeline.unlocked_at = now;
             let (is_refused, bytes) = (entry.is_refused, std::mem::take(&mut entry.queued_bytes));
             self.held_bytes -= bytes;
             if self.entry(granted).is_in_run {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::fsyncs::Fsyncs;
 use crate::api::Replication;
 use crate::causality::NodeId;
 use crate::cluster::ClockReport;
@@ -94,6 +95,7 @@ pub struct Gauges {
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,
+    fsyncs: Fsyncs,
     /// The setting `notify-keyspace-events`, which is fixed at startup.
     pub(crate) keyspace_events: std::sync::OnceLock<EventFlags>,
     /// Samples of the recent requests of all those threads.
@@ -203,6 +205,10 @@ pub impl Gauges {
         &self.index
     }
 
+    fn fsyncs(&self) -> &Fsyncs {
+        &self.fsyncs
+    }
+
     fn configure(&self, slow_log: SlowLogSettings, keyspace_events: EventFlags) {
         self.slow_log.configure(|settings| *settings = slow_log);
         self.keyspace_events.get_or_init(|| keyspace_events);
@@ -243,7 +249,7 @@ pub impl Gauges {
         Conditions(self.conditions.swap(now.0, Ordering::Relaxed))
     }
 
-    /// What keeps this node from storing writes.
+    /// The conditions of this node.
     fn conditions(&self) -> Conditions {
         let is_full = self.figure("storage_full") > 0;
         Conditions(self.conditions.load(Ordering::Relaxed)).with(Condition::DiskFull, is_full)

@@ -1,6 +1,7 @@
 //! What a node reports about itself and its cluster, in every protocol.
 
 pub(super) mod conditions;
+pub(super) mod fsyncs;
 pub(super) mod gauges;
 pub(super) mod health;
 pub(super) mod outages;

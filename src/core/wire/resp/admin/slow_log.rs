@@ -19,6 +19,7 @@ const COUNT_DEFAULT: usize = 10;
 #[derive(Debug)]
 pub(in crate::wire::resp) enum Action {
     Get(usize),
+    Waits(usize),
     Len,
     Reset,
     Configure(Box<Change>),
@@ -36,6 +37,8 @@ pub(in crate::wire::resp) fn plan(
 ) -> Result<Body, Refusal> {
     Ok(Body::SlowLog(match describe::subcommand(command, arguments)? {
         "get" => Action::Get(count(arguments)?),
+        "waits" if arguments.len() > 3 => return Err(syntax_error()),
+        "waits" => Action::Waits(count(arguments)?),
         "len" => Action::Len,
         "reset" => Action::Reset,
         _ => return Ok(Body::Help(command)),
@@ -92,7 +95,8 @@ pub(in crate::wire::resp) fn configure(
 impl Action {
     pub(in crate::wire::resp) fn run(self, log: &SlowLog) -> Value {
         match self {
-            Self::Get(count) => return Value::Array(log.newest(count)),
+            Self::Get(count) => return Value::Array(log.newest(count, false)),
+            Self::Waits(count) => return Value::Array(log.newest(count, true)),
             Self::Len => return Value::count(log.len()),
             Self::Reset => log.reset(),
             Self::Configure(change) => log.configure(|settings| {

@@ -17,7 +17,7 @@ use crate::redis::Arguments;
 use crate::redis::commands::{self, Command};
 use crate::shard::{Declined, Direct};
 use crate::time::Now;
-use crate::wire::diagnostics::Excerpt;
+use crate::wire::diagnostics::{Excerpt, Timeline};
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::writer::Writer;
 use crate::wire::stats::{Answered, CommandId};
@@ -228,7 +228,8 @@ impl Connection {
                 marks: &marks,
                 bucket: self.session.placed(call.consistency.1),
             };
-            self.log_if_slow(Excerpt::of_resp(Some(set), arguments, &call), decoded_at, facts);
+            let excerpt = Excerpt::of_resp(Some(set), arguments, &call);
+            self.log_if_slow(excerpt, (decoded_at, &Timeline::of_direct_writes()), facts);
             frame.advance(length);
         }
         self.encode(call, facts, out);
