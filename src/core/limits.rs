@@ -258,6 +258,13 @@ pub const REFUSAL_MS: u64 = 500;
 /// Requests of one connection that may be in flight. The connection is then not read until some are
 /// answered.
 pub const CONNECTION_REQUESTS_MAX: usize = 1_024;
+/// Bytes of the requests of one class that a shard has in flight before further ones wait.
+pub(crate) const STARTED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Small commands that a client may send at once and still go before the others under overload.
+pub(crate) const LIGHT_COMMANDS_MAX: u64 = 8;
+/// How long a client may wait for its turn under overload, in milliseconds, unless it has chosen a
+/// timeout. Its next command is then refused with `overloaded`.
+pub(crate) const START_WAIT_MS_MAX: u32 = 10_000;
 /// Most pipelined commands that share one commit.
 pub(crate) const RUN_COMMANDS_MAX: usize = 128;
 /// Most bytes of those commands, and of their replies.

@@ -414,6 +414,8 @@ bugs! {
     /// A repair that finds a corrupt record still in the cache concludes that no replica has its
     /// key, so later scans leave it out. Q1.
     CachedRotTakenForAbsent = "cached-rot-taken-for-absent",
+    /// A node starts every request at once, however many are in flight. OL1.
+    AdmissionUnlimited = "admission-unlimited",
 }
 
 /// A bug of either list.
