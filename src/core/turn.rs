@@ -39,6 +39,7 @@ pub struct Worker {
     shard: Shard,
     store: Store,
     durable: Seq,
+    last_turn: Mono,
     replies: HeldBack<HeldReply>,
     /// A lower bound on the earliest deadline of the held replies.
     earliest_deadline: Option<Mono>,
@@ -92,6 +93,7 @@ impl Worker {
             shard,
             store,
             durable: Seq(0),
+            last_turn: Mono(u64::MAX),
             replies: HeldBack::default(),
             earliest_deadline: None,
             messages: HeldBack::default(),
@@ -307,8 +309,13 @@ impl Worker {
                 self.store.prefetch(keys);
             }
         }
-        let due = self.shard.deadline().is_some_and(|deadline| deadline <= now.mono);
-        let tick = (due || self.store.has_found_corruption()).then_some(Input::Tick);
+        let due = self.shard.deadline().filter(|&deadline| deadline <= now.mono);
+        if let Some(due) = due {
+            // The last turn may have set a timer for the past.
+            self.shard.time_tick(due.max(self.last_turn), now.mono);
+        }
+        self.last_turn = now.mono;
+        let tick = (due.is_some() || self.store.has_found_corruption()).then_some(Input::Tick);
         let inputs = self.completed.drain(..).chain(tick).chain(inputs.drain(..));
         for input in inputs {
             self.shard.step(now, input, &mut self.store, &mut self.output);

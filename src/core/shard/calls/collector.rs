@@ -2,7 +2,7 @@
 //!
 //! An operation says what to send and what the answers mean. Its [`Collector`] knows who is next,
 //! who has answered, when a silent replica is overdue, and whom to name in an error. The candidates
-//! come from `order.rs`, and the timeouts from `patience.rs`.
+//! come from `order.rs`, and the timeouts from `patience.rs` and `pace.rs`.
 //!
 //! Invariants: a call keeps its position, which is its request index. A response counts only if it
 //! comes from the node that was called. A node that is overdue or unreachable may still answer.
@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 
-use super::{Context, OperationId, Patience, Responder};
+use super::{Context, OperationId, Patience, Responder, Work};
 use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::shard::protocol::{
@@ -56,7 +56,7 @@ pub(crate) enum CallState<A> {
 pub(crate) enum Remedy {
     /// It asks another one early, at the cost of the hedge budget.
     Hedge,
-    /// The budget is spent, so it waits for the full timeout.
+    /// The budget is spent or the replica is only busy, so it waits for a full timeout.
     Wait,
     /// The replica has timed out, and another one is asked.
     FailOver,
@@ -280,10 +280,29 @@ impl<A> Collector<A> {
         self.may_hedge = false;
     }
 
+    /// Whether load explains why a call has no answer yet. Half of the call's time is kept for
+    /// another node in any case.
+    pub(crate) fn awaits_busy(&self, cx: &Context<'_>, work: Work) -> bool {
+        let (now, next) = (cx.now.mono, self.candidates.front().copied());
+        self.iter().any(|call| {
+            call.is_waiting()
+                && now.ms_since(call.sent) < self.deadline.ms_since(now)
+                && cx.is_worth_awaiting(work, (call.node, call.sent), next)
+        })
+    }
+
+    /// Postpones a timer that has run out.
+    pub(crate) fn postpone(&mut self, cx: &Context<'_>) {
+        self.overdue_at = cx.recheck_at();
+    }
+
     /// Decides what an overdue read does. A timeout counts against each silent replica.
     pub(crate) fn on_read_overdue(&mut self, cx: &mut Context<'_>) -> Remedy {
         if std::mem::take(&mut self.may_hedge) {
             return if cx.latency.spend_hedge() { Remedy::Hedge } else { Remedy::Wait };
+        }
+        if self.awaits_busy(cx, Work::Read) {
+            return Remedy::Wait;
         }
         for call in self.iter().filter(|call| call.is_waiting()) {
             cx.latency.record_late_read(call.node, call.sent, cx.now.mono);

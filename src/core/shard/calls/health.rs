@@ -96,6 +96,12 @@ impl Context<'_> {
         self.health.was_stalled = self.stalled_since().is_some();
     }
 
+    /// How long the put that is being timed has waited for the disk, in milliseconds.
+    pub(crate) fn disk_wait_ms(&self) -> u64 {
+        let (put, since) = self.health.probe;
+        if put > self.loopback.durable() { self.now.mono.ms_since(since) } else { 0 }
+    }
+
     /// Since when a put has waited for the disk, if that is too long.
     pub(crate) fn stalled_since(&self) -> Option<Mono> {
         let (put, since) = self.health.probe;

@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 
+use super::pace::{Pace, Work};
 use crate::api::is_default_timeout;
 use crate::causality::NodeId;
 use crate::cluster::RoundTrips;
@@ -59,14 +60,20 @@ pub(crate) struct Latency {
     credit: u32,
     /// The round-trip times to other sites, as the control plane measures them.
     pub(crate) round_trips: RoundTrips,
+    pub(crate) pace: Pace,
 }
 
 impl Latency {
     /// Records the latency of a read.
     pub(crate) fn record_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         self.silent.remove(&node);
-        let sample = now.0.saturating_sub(self.earliest_answer(node, sent).0);
-        update(self.reads.entry(node).or_insert(READ_START_US), sample);
+        let earliest = self.earliest_answer(node, sent);
+        self.pace.on_answer(Work::Read, node, earliest, now);
+        self.update_reads(node, earliest, now);
+    }
+
+    fn update_reads(&mut self, node: NodeId, earliest: Mono, now: Mono) {
+        update(self.reads.entry(node).or_insert(READ_START_US), now.0.saturating_sub(earliest.0));
     }
 
     /// Records the latency of a forwarded write.
@@ -97,7 +104,7 @@ impl Latency {
     /// so far counts as one.
     pub(super) fn record_late_read(&mut self, node: NodeId, sent: Mono, now: Mono) {
         let silent = self.silent.remove(&node);
-        self.record_read(node, sent, now);
+        self.update_reads(node, self.earliest_answer(node, sent), now);
         self.record_timeout(node, silent, now);
     }
 

@@ -141,6 +141,11 @@ impl Operations {
         Self { shard, running: BTreeMap::new(), timers: BTreeSet::new(), next: start }
     }
 
+    /// The id that was allocated last.
+    pub(crate) fn last(&self) -> OperationId {
+        OperationId(self.next)
+    }
+
     /// Allocates an operation id.
     pub(crate) fn open(&mut self) -> OperationId {
         self.next = self.next.wrapping_add(1) & OPERATION_MASK;

@@ -1,9 +1,12 @@
 //! How long a request waits for a silent replica before it hedges, fails over or asks again.
+//!
+//! These are the waits of an idle cluster. `pace.rs` extends them for a node that is only busy.
 
 use super::context::Context;
 use crate::api::Request;
 use crate::causality::NodeId;
 use crate::limits::{BROADCAST_TIMEOUT_MS, LOG_DISK_STALL_MS, REPLICA_TIMEOUT_MS};
+use crate::shard::protocol::consensus::Job;
 use crate::shard::view::Demand;
 use crate::time::Mono;
 
@@ -12,10 +15,17 @@ use crate::time::Mono;
 pub(crate) const BATCH_LEADER_MS: u64 = LOG_DISK_STALL_MS + 50;
 /// It gets one more millisecond for each key, and for so many bytes.
 const BATCH_BYTES_PER_MS: usize = 4 * 1024;
+/// Time after which the silent leader of a log is asked again, in milliseconds.
+const LOG_LEADER_MS: u64 = 250;
+/// The same for a write whose client did not ask for retries by giving an id.
+const LOG_LEADER_WITHOUT_ID_MS: u64 = 500;
+/// The same for a script, and for bulk work, which must not unseat a leader whose disk is slow. It
+/// outlasts any script, which so never runs on a second node meanwhile.
+const LOG_LEADER_OF_SCRIPT_MS: u64 = 1_500;
 /// The longest pause before a search asks for clocks again, in milliseconds.
 const SEARCH_RESEND_MS_MAX: u64 = 500;
 
-/// What a request waits for. The first three adapt to the node's latency.
+/// What a request waits for. The first four adapt to the node's latency.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Patience<'a> {
     /// The read of a key, until a second request is worth its cost.
@@ -23,6 +33,10 @@ pub(crate) enum Patience<'a> {
     /// The read of a key, until the replica has timed out.
     Read(NodeId),
     Write(NodeId),
+    /// A forwarded write of so many bytes.
+    Forward(NodeId, usize),
+    /// The leader of a log, without the distance to the replicas.
+    LogLeader(&'a Job),
     /// A page of keys, chunks or changes, whose cost varies too much for an estimate.
     Page(NodeId),
     /// Any node of this site.
@@ -64,6 +78,14 @@ impl Patience<'_> {
             Self::Hedge(node) => return cx.latency.hedge_at(node, now),
             Self::Read(node) => return cx.latency.read_timeout(node, now),
             Self::Write(node) => return cx.latency.write_timeout(node, now),
+            Self::Forward(node, bytes) => {
+                return Self::Write(node).ends(cx).plus_ms((bytes / BATCH_BYTES_PER_MS) as u64);
+            }
+            Self::LogLeader(job) if job.task.has_script() || job.task.is_bulk() => {
+                LOG_LEADER_OF_SCRIPT_MS
+            }
+            Self::LogLeader(job) if job.has_node_id() => LOG_LEADER_WITHOUT_ID_MS,
+            Self::LogLeader(_) => LOG_LEADER_MS,
             Self::Page(node) => REPLICA_TIMEOUT_MS + round_trips.allowance_ms(node),
             Self::Near => REPLICA_TIMEOUT_MS,
             Self::AnyReplica(demand) => REPLICA_TIMEOUT_MS + longest_ms(demand),

@@ -183,6 +183,11 @@ impl Shard {
         due.into_iter().flatten().min()
     }
 
+    /// Tells the shard how late the next `Tick` is, which shows how busy its thread is.
+    pub(crate) fn time_tick(&mut self, due: Mono, now: Mono) {
+        self.shared.latency.pace.on_timer(due, now);
+    }
+
     /// Whether a background job has work for [`Shard::work`].
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()

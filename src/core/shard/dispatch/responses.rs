@@ -23,6 +23,9 @@ impl Features {
         let (id, index) = OperationId::of_call(call);
         let Some(operation) = cx.operations.take(id) else {
             sometimes!("a response arrived for a finished operation");
+            if matches!(message, Message::ReplicateAck { refusal: None, .. }) {
+                self.anti_entropy.backlogs.on_late_ack(from, id, cx.now.mono);
+            }
             return on_stray_answer(cx, from, id, &message);
         };
         let is_anti_entropy = operation.owner() == TypeId::of::<AntiEntropy>();

@@ -11,6 +11,7 @@ mod hints;
 mod left_behind;
 mod levels;
 mod plan;
+mod resends;
 mod retirement;
 mod ring;
 mod scan;

@@ -51,7 +51,7 @@ impl Consensus {
                     cx.answer_by(origin, owned.newest(), reply, submission.deadline, late);
                 }
                 Some((_, AtOnce::Proposed)) => {
-                    submission.open.extend(cx.view.me().map(|me| (0, me)));
+                    submission.open.extend(cx.view.me().map(|me| (0, me, cx.now.mono)));
                     (submission.attempts, submission.job.id) = (1, None);
                     submission.wait_until(&mut self.client, None);
                 }

@@ -25,21 +25,13 @@ use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
-use crate::shard::calls::{Context, OperationId};
+use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
 use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
 use crate::time::Mono;
 
-/// Time after which a silent leader is asked again, in milliseconds.
-const RETRY_MS: u64 = 250;
-/// The same for a write whose client did not ask for retries by giving an id. It is longer, because
-/// a retry adds work for a leader that may only be busy.
-const NODE_ID_RETRY_MS: u64 = 500;
-/// The same for a script, and for bulk work, which must not unseat a leader whose disk is slow. It
-/// outlasts any script, which so never runs on a second node meanwhile.
-const SCRIPT_RETRY_MS: u64 = 1_500;
 /// Shortest pause before another attempt, once a request has been passed on twice.
 const BACKOFF_MS: u64 = 20;
 /// The leader gives up this much earlier, so that its refusal arrives in time.
@@ -69,8 +61,8 @@ struct Submission {
     /// When the next attempt is made, or the deadline.
     wake: Mono,
     attempts: u16,
-    /// The attempts that have no answer, and where they went.
-    open: Vec<(u16, NodeId)>,
+    /// The attempts that have no answer, and where and when they went.
+    open: Vec<(u16, NodeId, Mono)>,
     /// Whether an attempt that is not open any more may have been applied.
     is_uncertain: bool,
     /// Whether it may outlast the results that replicas keep for retries.
@@ -137,12 +129,12 @@ pub(super) fn on_timer(cx: &mut Context<'_>, client: &mut LogClient) {
 
 /// Stops waiting for leaders that cannot be reached any more.
 pub(super) fn on_view(cx: &mut Context<'_>, client: &mut LogClient) {
-    let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node)| !cx.view.reaches(node));
+    let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node, _)| !cx.view.reaches(node));
     let pending = client.pending.values();
     let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
     for id in ids {
         let Some(mut submission) = client.take(id) else { continue };
-        submission.open.retain(|&(_, node)| cx.view.reaches(node));
+        submission.open.retain(|&(_, node, _)| cx.view.reaches(node));
         submission.on_uncertainty(cx, client);
     }
 }
@@ -204,8 +196,8 @@ impl Submission {
         let round_trips = &cx.latency.round_trips;
         let margin_ms = u64::from(MARGIN_MS) + round_trips.allowance_ms(node);
         let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
-        let retry_ms =
-            self.retry_ms() + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
+        let retry_ms = Patience::LogLeader(&self.job).ms(cx)
+            + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),
             left_ms: left_ms - margin_ms.min(left_ms / 4),
@@ -213,7 +205,7 @@ impl Submission {
             job: Job { is_retry: self.job.is_retry || self.may_be_applied(), ..self.job.clone() },
         };
         super::send_to_log(cx, node, Envelope { partition: self.partition, body });
-        self.open.push((self.attempts, node));
+        self.open.push((self.attempts, node, now));
         self.attempts += 1;
         // Asking another replica starts a takeover in masterless mode, so the timeout grows there.
         let doublings = if quorums.has_primary { 0 } else { (self.open.len() - 1).min(8) };
@@ -221,16 +213,6 @@ impl Submission {
         let is_local = quorums.is_single() && cx.view.is_me(node);
         let again = (self.is_repeatable() && !is_local).then(|| now.plus_ms(retry_ms << doublings));
         self.wait_until(client, again);
-    }
-
-    fn retry_ms(&self) -> u64 {
-        if self.job.task.has_script() || self.job.task.is_bulk() {
-            SCRIPT_RETRY_MS
-        } else if self.job.has_node_id() {
-            NODE_ID_RETRY_MS
-        } else {
-            RETRY_MS
-        }
     }
 
     /// Whether the reply to an attempt holds for all attempts. The leader does not keep the result
@@ -272,9 +254,12 @@ impl Submission {
         asked: (u16, NodeId),
         result: Done,
     ) {
-        let Some(position) = self.open.iter().position(|open| *open == asked) else {
+        let Some(position) = self.open.iter().position(|open| (open.0, open.1) == asked) else {
             return client.wait(self);
         };
+        if matches!(result, Done::Reply(_)) && !self.is_prolonged {
+            cx.time_answer(Work::Write, asked.1, self.open[position].2);
+        }
         if result != Done::Prolonged {
             self.open.remove(position);
         }
@@ -358,12 +343,16 @@ impl Submission {
     }
 
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
-        if let Some(&(attempt, node)) = self.open.last()
+        if let Some(&(attempt, node, sent)) = self.open.last()
             && attempt + 1 == self.attempts
-            && (self.open.len() > 1 || self.quorums(cx.view).has_primary)
-            && !self.avoid.contains(&node)
         {
-            self.avoid.push(node);
+            if cx.now.mono < self.deadline && cx.is_busy(Work::Write, node, sent) {
+                return self.wait_until(client, Some(cx.recheck_at()));
+            }
+            let moves_on = self.open.len() > 1 || self.quorums(cx.view).has_primary;
+            if moves_on && !self.avoid.contains(&node) {
+                self.avoid.push(node);
+            }
         }
         self.attempt_in_time(cx, client);
     }
@@ -383,7 +372,7 @@ impl Submission {
 
     /// Keeps the next request from spending its time on the same silent replica.
     fn pass_over_silent(&self, client: &mut LogClient, quorums: &Quorums<'_>) {
-        let mut asked = self.open.iter().map(|&(_, node)| node);
+        let mut asked = self.open.iter().map(|&(_, node, _)| node);
         let Some(silent) = asked.next() else { return };
         if client.leaders.get(&self.partition).is_none_or(|&leader| leader == silent) {
             match asked.find(|&node| node != silent).filter(|_| !quorums.has_primary) {

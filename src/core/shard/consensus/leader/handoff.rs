@@ -15,8 +15,10 @@
 
 use super::proposer::{Member, Proposer, Term};
 use crate::causality::NodeId;
+use crate::limits::LOG_DISK_STALL_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::fitness::Unfit;
 use crate::shard::protocol::consensus::Phase;
@@ -105,7 +107,7 @@ fn successor(
 ) -> Option<NodeId> {
     let (term, own) = (&proposer.term, proposer.term.member(env.me));
     let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
-    let is_better = |member: Member| match unfit {
+    let is_better = |node, member: Member| match unfit {
         Unfit::Stopping => true,
         Unfit::Full => has_room(member),
         Unfit::Stalled(since) => {
@@ -113,12 +115,14 @@ fn successor(
             // If the stalled put belongs to another partition, the leader's own replica still
             // answers in time, although requests wait for the disk or are refused.
             let hangs = work.has_requests && env.now().ms_since(since) >= HUNG_MS;
-            let is_ahead = is_campaign || hangs || member.answered > own.answered;
+            // Under load all disks are slow, and a handoff would only add work.
+            let is_faster = env.cx.delay_ms(Work::Vote, node) < LOG_DISK_STALL_MS / 2;
+            let is_ahead = hangs || is_faster && (is_campaign || member.answered > own.answered);
             member.heard >= Some(since) && is_ahead || env.is_full() && has_room(member)
         }
     };
     let is_healthy =
-        |node| node != env.me && env.cx.view.reaches(node) && is_better(term.member(node));
+        |node| node != env.me && env.cx.view.reaches(node) && is_better(node, term.member(node));
     if env.quorums.count(is_healthy) < env.quorums.majority() {
         return None;
     }

@@ -37,13 +37,13 @@ use campaign::Promise;
 use former::FormerReplicas;
 use handoff::{Handoff, Workload};
 use offer::OfferPolicy;
-use proposer::{Proposer, Recovery};
+use proposer::{Activity, Proposer, Recovery};
 use replies::{Answers, Replies, answer_all};
 use requests::Requests;
 pub(super) use requests::{BUSY_MS, Caller, Waiter};
 use round::RoundState;
 
-/// Time after which replicas that have not answered are asked again, in milliseconds.
+/// The shortest time after which replicas that have not answered are asked again, in milliseconds.
 pub(super) const POLL_MS: u64 = 50;
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl Leader {
         }
         self.replies.release(env, &self.proposer.term, &self.former_replicas);
         self.requests.wake_clients(env);
-        self.proposer.broadcast(env, &self.round, self.is_idle());
+        self.proposer.broadcast(env, &self.round, self.activity(env));
         Ok(())
     }
 
@@ -114,8 +114,14 @@ impl Leader {
         self.requests.submit(env, waiter);
     }
 
-    pub(super) fn on_promise(&mut self, from: (NodeId, Mono), ballot: Ballot, promise: Promise) {
-        self.proposer.on_promise(from, ballot, promise);
+    pub(super) fn on_promise(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        from: (NodeId, Mono),
+        ballot: Ballot,
+        promise: Promise,
+    ) {
+        self.proposer.on_promise(env, from, ballot, promise);
     }
 
     pub(super) fn on_survivor(&mut self, from: NodeId, survivor: Survivor) {
@@ -140,6 +146,7 @@ impl Leader {
         if progress.ballot != self.proposer.term.ballot {
             return;
         }
+        self.proposer.time_answer(env, from, progress.serial);
         self.proposer.term.on_progress((from, env.now()), &progress, headroom);
         if let RoundState::ReadingMajority(_, read) = &mut self.round
             && progress.status == VoterStatus::Voter
@@ -198,6 +205,20 @@ impl Leader {
     /// Whether the leader is idle, and no client relies on it to see every delete.
     pub(super) fn is_quiet(&self) -> bool {
         self.is_idle() && !self.requests.has_observers()
+    }
+
+    fn activity(&self, env: &Env<'_, '_>) -> Activity {
+        if self.is_idle() {
+            return Activity::Idle;
+        }
+        let needs_answers = self.proposer.phase() != Some(Phase::Decided)
+            || !self.replies.is_empty()
+            || self.round.majority_read().is_some()
+            || self.proposer.may_need_rollback()
+            || env.quorums.target.is_some()
+            // A handoff needs to know that the others are better off.
+            || env.unfit().is_some();
+        if needs_answers { Activity::AwaitingReplicas } else { Activity::Local }
     }
 
     fn is_idle(&self) -> bool {

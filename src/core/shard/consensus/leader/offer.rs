@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use super::POLL_MS;
 use super::proposer::{Proposer, Term};
 use super::requests::Waiter;
 use crate::causality::NodeId;
@@ -56,6 +55,11 @@ impl Offer {
 
     pub(super) fn key_count(&self) -> usize {
         self.basis.keys.len()
+    }
+
+    /// Whether the offer cannot leave before the leader's disk has caught up.
+    pub(super) fn is_held_back(&self, env: &Env<'_, '_>) -> bool {
+        self.depends_on > env.cx.loopback.durable()
     }
 
     /// Sends a broadcast with the basis. The leader's own replica is not asked to vote yet.
@@ -128,19 +132,17 @@ impl OfferPolicy {
     pub(super) fn awaits_disk(
         &mut self,
         env: &mut Env<'_, '_>,
-        proposer: &mut Proposer,
+        term: &Term,
         next: Option<&Waiter>,
     ) -> bool {
         let (newest, durable) = (env.owned().newest(), env.cx.loopback.durable());
         let is_offer = |next: &Waiter| {
-            self.allows(env, &proposer.term, std::slice::from_ref(next))
+            self.allows(env, term, std::slice::from_ref(next))
                 && !env.cx.view.are_single_partition(next.job.task.keys())
         };
         if self.awaited_put.is_none() && newest > durable && next.is_some_and(is_offer) {
             self.awaited_put = Some(newest);
             env.send_durably(env.me, Body::Wake);
-            // A handoff needs to know that the others are better off.
-            proposer.broadcast_by(env.now().plus_ms(POLL_MS));
         }
         self.awaited_put.take_if(|put| *put <= durable);
         self.awaited_put.is_some()

@@ -87,7 +87,7 @@ impl Leader {
             && !replica.follower.is_applying()
             && self.round.offer().is_none()
             && !self.handoff.holds_requests(env, &self.proposer.term)
-            && (is_reading || !self.offer_policy.awaits_disk(env, &mut self.proposer, next))
+            && (is_reading || !self.offer_policy.awaits_disk(env, &self.proposer.term, next))
     }
 
     /// Returns whether the shard's turn is over. If so, the leader continues in a millisecond.

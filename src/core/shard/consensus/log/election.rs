@@ -11,6 +11,7 @@ use rand::RngExt;
 
 use crate::causality::{Dot, NodeId};
 use crate::limits::ELECTION_TIMEOUT_MS;
+use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::Body;
 use crate::time::Mono;
@@ -73,7 +74,7 @@ impl Election {
     /// The other node that leads or campaigns, as far as this replica can tell.
     pub(crate) fn live_leader(&self, env: &Env<'_, '_>) -> Option<NodeId> {
         let is_recent =
-            env.now().ms_since(self.heard) < silence_ms(env) || env.now() < self.busy_until;
+            env.now().ms_since(self.heard) < silence_ms(env) || self.is_leader_busy(env);
         self.last_leader.filter(|&node| is_recent && !self.is_gone(env, node))
     }
 
@@ -92,7 +93,7 @@ impl Election {
             (None, Some(node)) if node == env.me => 0,
             (None, Some(_)) => PREFERENCE_MS + self.jitter_ms,
             (Some(node), _) if self.is_gone(env, node) => GONE_TIMEOUT_MS + self.jitter_ms,
-            (Some(_), _) if env.now() < self.busy_until => return false,
+            (Some(_), _) if self.is_leader_busy(env) => return false,
             (Some(_) | None, _) => silence_ms(env) + self.jitter_ms,
         };
         let (now, quorums) = (env.now(), env.quorums);
@@ -117,6 +118,12 @@ impl Election {
             }
         }
         false
+    }
+
+    /// Whether a large script or load explains the silence of the last leader.
+    fn is_leader_busy(&self, env: &Env<'_, '_>) -> bool {
+        env.now() < self.busy_until
+            || self.last_leader.is_some_and(|node| env.cx.is_busy(Work::Write, node, self.heard))
     }
 
     /// Whether the last leader certainly does not lead any more, or cannot be followed from here.

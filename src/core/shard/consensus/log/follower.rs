@@ -215,6 +215,9 @@ impl Follower {
         if let Some(vote) = self.offered.take_if(may_accept) {
             acceptor.accept(env, vote);
         }
+        // The leader need not send the entry again once the disk has caught up.
+        env.is_stalled |=
+            self.offered.is_some() && env.cx.table.undurable_bytes() > REPLICATED_BYTES_MAX;
     }
 
     fn advance_check(&mut self, env: &mut Env<'_, '_>) {

@@ -11,6 +11,7 @@ use super::acceptor::{Acceptor, rank};
 use super::follower::Follower;
 use crate::limits::LOG_QUIET_MS;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Phase, Vote};
 use crate::shard::replica::{Doubt, Duty};
@@ -51,6 +52,8 @@ pub(crate) fn settle(
         LastVote::Settled
     } else if env.now() < due {
         LastVote::Recent(due)
+    } else if env.cx.is_busy(Work::Write, vote.0.node, acceptor.voted_at()) {
+        LastVote::Recent(env.cx.recheck_at())
     } else if planted(ExtraBug::LogSlotLeftPending) {
         LastVote::Settled
     } else {

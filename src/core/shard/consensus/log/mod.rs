@@ -21,6 +21,7 @@ use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
+use crate::shard::calls::Work;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
 };
@@ -340,7 +341,7 @@ impl Replica {
             Body::Prepare { ballot } => self.on_prepare(env, from, ballot),
             Body::Promise { ballot, vote, is_trusted } => {
                 if let Some(leader) = leader {
-                    leader.on_promise((from, at), ballot, (vote, is_trusted));
+                    leader.on_promise(env, (from, at), ballot, (vote, is_trusted));
                 }
             }
             Body::Survivor(survivor) => {
@@ -490,7 +491,8 @@ impl Replica {
     /// over from one that stays silent.
     fn hasten_decision(&mut self, env: &mut Env<'_, '_>, since: Mono) -> Option<Box<Leader>> {
         let (now, distance_ms) = (env.now(), 2 * env.round_trip_ms());
-        if now.ms_since(since) < POLL_MS + distance_ms || !env.reaches_majority() {
+        let is_busy = env.cx.is_busy(Work::Write, self.highest.node, since);
+        if now.ms_since(since) < POLL_MS + distance_ms || is_busy || !env.reaches_majority() {
             return None;
         }
         let silent_ms = now.ms_since(since.max(self.election.heard()));

@@ -5,7 +5,8 @@
 //! gossip to show that they are equal again (`digests`). Otherwise the two exchange clocks. Each
 //! then sends the keys of the events that the other lacks, through the normal replication path, so
 //! a clock never claims more than its keys reflect. Events younger than two seconds are skipped,
-//! because they are probably still in flight. Between sites, replicas take turns (`sites`).
+//! because they are probably still in flight, and so are older ones that a slow replica is still
+//! receiving (`backlog`). Between sites, replicas take turns (`sites`).
 //!
 //! Invariant: a clock is durable before it leaves this node. Two replicas count as equal only when
 //! neither has an event that the other lacks.
@@ -13,6 +14,7 @@
 //! Source: Goncalves et al., "DottedDB: Anti-Entropy without Merkle Trees, Deletes without
 //! Tombstones", SRDS 2017, here with fixed partitions.
 
+mod backlog;
 mod catch_up;
 mod digests;
 mod key_compare;
@@ -40,6 +42,7 @@ use crate::shard::replica::repairs::ROUND_MS;
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
+use backlog::Backlogs;
 use digests::OwnDigest;
 pub(crate) use key_compare::KeyCompareOp;
 use key_compare::Scope;
@@ -116,6 +119,7 @@ pub(crate) struct AntiEntropy {
     /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
     sites: Sites,
+    pub(crate) backlogs: Backlogs,
 }
 
 /// When each kind of key comparison last began. One that keeps failing must not take the turns of
@@ -232,6 +236,7 @@ impl AntiEntropy {
             return;
         }
         cx.partitions.begin_round();
+        self.backlogs.begin_round(cx.operations.last(), cx.now.mono);
         cx.partitions.schedule_garbage();
         let has_unpublished = self.publish_digests(cx);
         let different = self.diverged_pairs(cx);
@@ -507,7 +512,8 @@ impl AntiEntropy {
             self.compare_retirements(cx, (partition, from), theirs);
         }
         let is_remote = !cx.view.is_near(from);
-        let settled = settled_round(cx, partition);
+        let settled =
+            settled_round(cx, partition).saturating_sub(self.backlogs.rounds_behind(from));
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };
         let (is_ready, events) = (owned.may(Duty::BeSource), owned.clock().events());
         let pair = (partition, from);

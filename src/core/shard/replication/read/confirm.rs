@@ -150,6 +150,12 @@ impl SharedReads {
             if !view.reaches(node) {
                 batch.peer.forgo_hedge();
             }
+            if !batch.peer.has_candidates() {
+                // A slow replica is awaited only if the next one is slow too.
+                let replicas = Quorum::one(&batch.reads[0].0.place.replica_set);
+                let others = order::peers(view, replicas).into_iter();
+                batch.peer.add_candidates(others.filter(|&other| other != node));
+            }
             let remedy = batch.peer.on_read_overdue(cx);
             if remedy == Remedy::Wait {
                 batch.peer.wait(cx, Patience::Read(node));

@@ -23,7 +23,7 @@ use crate::limits::PAGE_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::ordering::{CollectMap, OrderBy};
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::calls::Context;
+use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::{
     Cursor, Message, REFUSED_BUCKET, Recovered, Requests, RequestsPage, RingMessage, Seq, Stamp,
 };
@@ -53,7 +53,8 @@ pub(crate) struct Transfers {
 struct Fetch {
     /// The sources that have more to tell, each with the last request that it told.
     sources: BTreeMap<NodeId, Option<Cursor>>,
-    retry_at: Mono,
+    /// When a source was last asked for a page.
+    asked: Mono,
 }
 
 #[derive(Debug)]
@@ -113,7 +114,7 @@ impl Ring {
         self.touch();
         if cx.view.layout().is_some_and(crate::cluster::Layout::has_level_2) {
             let sources = sources.iter().map(|&node| (node, None)).collect_map();
-            self.transfers.fetching.insert(id, Fetch { sources, retry_at: cx.now.mono });
+            self.transfers.fetching.insert(id, Fetch { sources, asked: cx.now.mono });
             self.ask_for_requests(cx, id);
         }
     }
@@ -135,7 +136,10 @@ impl Ring {
     pub(super) fn advance_transfers(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         self.transfers.index.take_if(|(until, _)| *until <= now);
-        let due = self.transfers.fetching.iter().filter(|(_, fetch)| fetch.retry_at <= now);
+        let due = self.transfers.fetching.iter().filter(|(_, fetch)| {
+            now.ms_since(fetch.asked) >= RETRY_MS
+                && !fetch.sources.keys().any(|&node| cx.is_busy(Work::Write, node, fetch.asked))
+        });
         for id in due.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.ask_for_requests(cx, id);
         }
@@ -151,7 +155,7 @@ impl Ring {
             let page = RequestsPage { partition: id, epoch: cx.view.ring_epoch(), after };
             cx.send(Seq(0), node, Message::Ring(RingMessage::AskRequests(page)));
         }
-        fetch.retry_at = cx.now.mono.plus_ms(RETRY_MS);
+        fetch.asked = cx.now.mono;
         self.transfers.fetching.insert(id, fetch);
     }
 
@@ -203,7 +207,7 @@ impl Ring {
             Some(_) => fetch.sources.insert(from, next),
             None => fetch.sources.remove(&from),
         };
-        fetch.retry_at = cx.now.mono.plus_ms(RETRY_MS);
+        cx.time_answer(Work::Write, from, std::mem::replace(&mut fetch.asked, cx.now.mono));
         let is_complete = fetch.sources.is_empty();
         cx.repairs.rate_limit.spend(cx.now.mono, STAMP_BYTES * (stamps.len() + refusals.len()));
         store_requests(cx, id, stamps, refusals);

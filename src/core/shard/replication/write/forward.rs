@@ -14,7 +14,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::health::is_stall;
 use crate::shard::calls::{
-    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Work,
 };
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, Seq, unavailable};
 use crate::shard::replication::batch;
@@ -52,6 +52,10 @@ impl Operation for ForwardOp {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) => self.on_reply(cx, by, *reply),
             Event::Timer if self.leaders.is_expired(cx.now.mono) => self.give_up(cx),
+            Event::Timer if self.leaders.awaits_busy(cx, Work::Write) => {
+                self.leaders.postpone(cx);
+                Some(self)
+            }
             Event::Timer => {
                 self.leaders.on_write_overdue(cx);
                 self.ask_next(cx)
@@ -97,6 +101,7 @@ impl ForwardOp {
     ) -> Next<Self> {
         let call = self.leaders.call_of(by).filter(|call| call.is_open());
         let Some(call) = call else { return Some(self) };
+        cx.time_answer(Work::Write, by.from, call.sent);
         if !matches!(self.request.op, Op::Batch { .. }) {
             cx.latency.record_write(by.from, call.sent, cx.now.mono);
         }
@@ -190,7 +195,7 @@ impl ForwardOp {
             } else if let Op::Batch { items, .. } = &self.request.op {
                 Patience::Batch { leader: node, batch: &self.request, keys: items.len() }
             } else {
-                Patience::Write(node)
+                Patience::Forward(node, self.request.op.bytes())
             };
             self.leaders.wait(cx, patience);
             return Some(self);

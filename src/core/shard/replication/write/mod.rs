@@ -31,7 +31,7 @@ use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
 use crate::shard::calls::{
     Call, CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
-    Waiting, order,
+    Waiting, Work, order,
 };
 use crate::shard::protocol::{Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, unavailable};
 use crate::shard::replica::{Condition, Minted, Records, Write, WriteEffect};
@@ -358,6 +358,7 @@ impl WriteOp {
             sometimes!("a repeated acknowledgement counted once");
             return Some(self);
         }
+        cx.time_answer(Work::Write, by.from, self.replicas[by.request_index].sent);
         if planted(ExtraBug::RelayVouchesForSite) && !cx.view.is_near(by.from) {
             self.replicas.skip(|node| !cx.view.is_near(node));
         }
@@ -372,7 +373,10 @@ impl WriteOp {
             sometimes!("a write was unknown at its deadline");
             return self.give_up(cx);
         }
-        if self.replicas.is_overdue(now) {
+        let is_busy = self.replicas.awaits_busy(cx, Work::Write);
+        if self.replicas.is_overdue(now) && is_busy {
+            self.replicas.postpone(cx);
+        } else if self.replicas.is_overdue(now) {
             self.replicas.wait(cx, Patience::UntilDeadline);
             sometimes!("a write bypassed a silent relay");
             let view = cx.view;
@@ -381,7 +385,7 @@ impl WriteOp {
             return Some(self);
         }
         if let Some(fallbacks) = &mut self.fallbacks {
-            fallbacks.on_timer(cx);
+            fallbacks.on_timer(cx, is_busy);
         }
         self.advance(cx)
     }

@@ -1,8 +1,8 @@
 //! Sloppy quorums: fallback nodes outside the replica set store a write in place of replicas that
 //! do not acknowledge it.
 //!
-//! A replica is skipped if it refuses, is unreachable, or stays silent for the maximum per-replica
-//! timeout. The next node in `Layout::fallbacks` then durably stores a hint for it and delivers
+//! A replica is skipped if it refuses, is unreachable, or stays silent for longer than its load
+//! explains. The next node in `Layout::fallbacks` then durably stores a hint for it and delivers
 //! it later (`hints/`). The leader is always a replica, so a hint is never the only copy of an
 //! acknowledged write. If no replica is reachable, the write is refused. With several sites, a
 //! hint stays in the leader's site and is for a replica there.
@@ -58,9 +58,11 @@ impl Fallbacks {
         }
     }
 
-    /// Marks all unanswered requests as overdue.
-    pub(super) fn on_timer(&mut self, cx: &Context<'_>) {
-        if self.acks.is_overdue(cx.now.mono) {
+    /// Marks all unanswered requests as overdue, unless a replica `is_busy`.
+    pub(super) fn on_timer(&mut self, cx: &Context<'_>, is_busy: bool) {
+        if self.acks.is_overdue(cx.now.mono) && is_busy {
+            self.acks.postpone(cx);
+        } else if self.acks.is_overdue(cx.now.mono) {
             self.late = self.replicas + self.targets.len();
             self.acks.wait(cx, Patience::UntilDeadline);
         }

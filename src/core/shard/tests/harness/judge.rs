@@ -251,6 +251,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::Consensus(envelope) => envelope.name(),
         Message::CompareKeys { .. } => "compare keys",
         Message::Page { .. } => "page",
+        Message::Hint { .. } => "hint",
         _ => "other",
     }
 }

@@ -55,6 +55,9 @@ pub(crate) struct Node {
     pub epoch: u32,
     pub is_up: bool,
     pub units: Vec<Unit>,
+    /// How long it takes for each message of another node. Later ones wait in order.
+    pub message_cost_us: u64,
+    busy_until_us: u64,
 }
 
 /// A shard, its table, and the output that is waiting for durability.
@@ -189,7 +192,14 @@ impl World {
                     world.unit(shards, number, table, recovered)
                 })
                 .collect();
-            world.nodes.push(Node { id: node_id(index), epoch: 1, is_up: true, units });
+            world.nodes.push(Node {
+                id: node_id(index),
+                epoch: 1,
+                is_up: true,
+                units,
+                message_cost_us: 0,
+                busy_until_us: 0,
+            });
         }
         world.publish();
         world.settle_clocks();
@@ -632,7 +642,12 @@ impl World {
         }
         let copies = 1 + u64::from(self.random.random_range(0..100) < self.faults.doubled);
         for _ in 0..copies {
-            let delay = self.random.random_range(0..=self.faults.delay_us);
+            let mut delay = self.random.random_range(0..=self.faults.delay_us);
+            let (node, now_us) = (&mut self.nodes[to], self.now.mono.0);
+            if node.message_cost_us > 0 {
+                node.busy_until_us = node.busy_until_us.max(now_us + delay) + node.message_cost_us;
+                delay = node.busy_until_us - now_us;
+            }
             let message = message.clone();
             self.later(delay, Event::Deliver { from: sender, to, epoch, message });
         }

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use super::polls::Polls;
 use super::term::{Member, Term};
 use crate::causality::NodeId;
 use crate::limits::HEARTBEAT_MS;
+use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::leader::offer::Offer;
@@ -12,17 +14,25 @@ use crate::shard::consensus::leader::round::RoundState;
 use crate::shard::protocol::consensus::{Append, Body, EntryId, LogEntry, Phase};
 use crate::time::Mono;
 
-/// Time after which an entry or a read is sent again, in milliseconds, ...
+/// The shortest time after which an entry or a read is sent again, in milliseconds, ...
 const RESEND_MS: u64 = 100;
 /// ... plus one millisecond for so many bytes, and one for so many keys.
 const RESEND_BYTES_PER_MS: usize = 16 * 1024;
 const RESEND_KEYS_PER_MS: usize = 50;
+/// Answers to so many of the last broadcasts are timed.
+const TIMED_BROADCASTS: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Broadcaster {
     /// The number of the last broadcast.
     pub(super) serial: u64,
+    /// When news is to be sent, or a campaign asks again.
     due: Option<Mono>,
+    next_poll: Option<Mono>,
+    /// `None` until the ballot has sent something.
+    pub(super) polls: Option<Polls>,
+    /// When the last broadcasts left, the newest first; `None` if one had to wait for the disk.
+    sent: [Option<Mono>; TIMED_BROADCASTS],
     next_heartbeat: Mono,
     /// A decided entry that the other replicas have yet to be told about.
     pub(super) notice: Option<EntryId>,
@@ -30,12 +40,39 @@ pub(crate) struct Broadcaster {
     pub(super) lag_base: u64,
 }
 
+/// What a leader is doing, which decides whether it polls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    Idle,
+    /// Its requests wait for its own disk or for their turn, and no answer would help them.
+    Local,
+    AwaitingReplicas,
+}
+
+/// The broadcast that last took the current entry or read to a replica.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SentPayload {
+    serial: u64,
+    at: Mono,
+    /// The time that its size adds to the timeout, in milliseconds.
+    work_ms: u64,
+}
+
 /// What a broadcast carries: the newest entry, its phase, and the round's read or offer.
 type Content<'a> = (&'a Arc<LogEntry>, Phase, &'a RoundState);
 
 impl Broadcaster {
     pub(super) fn new(now: Mono) -> Self {
-        Self { serial: 0, due: None, next_heartbeat: now, notice: None, lag_base: 0 }
+        Self {
+            serial: 0,
+            due: None,
+            next_poll: None,
+            polls: None,
+            sent: [None; TIMED_BROADCASTS],
+            next_heartbeat: now,
+            notice: None,
+            lag_base: 0,
+        }
     }
 
     pub(crate) fn due(&self) -> Option<Mono> {
@@ -43,7 +80,30 @@ impl Broadcaster {
     }
 
     pub(super) fn deadline(&self, has_heartbeats: bool) -> Option<Mono> {
-        self.due.into_iter().chain(has_heartbeats.then_some(self.next_heartbeat)).min()
+        let heartbeat = has_heartbeats.then_some(self.next_heartbeat);
+        self.due.into_iter().chain(self.next_poll).chain(heartbeat).min()
+    }
+
+    /// When a recent broadcast left.
+    pub(super) fn sent_at(&self, serial: u64) -> Option<Mono> {
+        *self.sent.get(usize::try_from(self.serial.checked_sub(serial)?).ok()?)?
+    }
+
+    pub(super) fn begin_campaign(&mut self, now: Mono) {
+        (self.next_poll, self.polls) = (None, None);
+        self.restart_at(now);
+    }
+
+    /// Postpones the next requests of a campaign, if they are due but not worth repeating yet.
+    pub(super) fn pace_campaign(&mut self, env: &mut Env<'_, '_>, term: &Term) {
+        let Some(polls) = &mut self.polls else {
+            self.polls = Some(Polls::new(env.now()));
+            return;
+        };
+        let is_due = self.due.is_none_or(|due| due <= env.now());
+        if is_due && !polls.try_send(env, |node| term.member(node).heard.is_some(), false) {
+            self.restart_at(env.cx.recheck_at());
+        }
     }
 
     pub(super) fn schedule_by(&mut self, at: Mono) {
@@ -55,13 +115,13 @@ impl Broadcaster {
         (self.due, self.notice) = (Some(at), None);
     }
 
-    /// Sends what is due, and schedules a poll unless the leader is idle.
+    /// Sends what is due, and schedules a poll if the leader waits for answers.
     pub(super) fn advance(
         &mut self,
         env: &mut Env<'_, '_>,
         term: &mut Term,
         content: Content<'_>,
-        is_idle: bool,
+        activity: Activity,
     ) {
         let ((entry, phase, round), now) = (content, env.now());
         // A newer entry implies the decision, so it makes the notice unnecessary.
@@ -70,23 +130,38 @@ impl Broadcaster {
             for node in env.quorums.members().filter(|&node| node != me && view.reaches(node)) {
                 env.send(node, Body::Decided(id));
             }
-            self.due.take_if(|_| is_idle);
+            self.due.take_if(|_| activity == Activity::Idle);
+            self.next_poll.take_if(|_| activity != Activity::AwaitingReplicas);
         }
-        if self.deadline(env.quorums.has_primary).is_some_and(|due| due <= now) {
+        let is_heartbeat = env.quorums.has_primary && now >= self.next_heartbeat;
+        if is_heartbeat || self.due.is_some_and(|due| due <= now) {
+            self.polls = Some(Polls::new(now));
             self.send(env, term, content);
+        } else if self.next_poll.is_some_and(|due| due <= now) {
+            self.poll(env, term, content);
         }
         let is_up_to_date = |node| {
             let member = term.member(node);
             member.confirmed.max(member.skipped) == self.serial
                 && member.applied >= entry.head.last.seq
         };
-        if !is_idle {
+        if activity == Activity::AwaitingReplicas {
             // A poll may repeat the offer.
             let work_ms = (round.offer().map_or(0, Offer::key_count) / RESEND_KEYS_PER_MS) as u64;
-            self.schedule_by(now.plus_ms(POLL_MS + env.round_trip_ms() + work_ms));
+            self.next_poll.get_or_insert(now.plus_ms(POLL_MS + env.round_trip_ms() + work_ms));
         } else if !env.quorums.has_primary && env.quorums.members().all(is_up_to_date) {
-            // Only a poll can be left, and it would cost a quiet log one more round trip per write.
-            self.due = None;
+            // A poll would cost a quiet log one more round trip per write.
+            self.next_poll = None;
+        }
+    }
+
+    fn poll(&mut self, env: &mut Env<'_, '_>, term: &mut Term, content: Content<'_>) {
+        let has_answered = |node| term.member(node).answered >= self.serial;
+        let is_news = term.members.values().any(|it| it.skipped == self.serial);
+        if self.polls.as_mut().is_none_or(|polls| polls.try_send(env, has_answered, is_news)) {
+            self.send(env, term, content);
+        } else {
+            self.next_poll = Some(env.cx.recheck_at());
         }
     }
 
@@ -97,7 +172,9 @@ impl Broadcaster {
             self.next_heartbeat = now.plus_ms(HEARTBEAT_MS);
         }
         self.serial += 1;
-        self.due = None;
+        (self.due, self.next_poll) = (None, None);
+        self.sent.copy_within(..TIMED_BROADCASTS - 1, 1);
+        self.sent[0] = round.offer().is_none_or(|it| !it.is_held_back(env)).then_some(now);
         let append = Append {
             ballot: term.ballot,
             serial: self.serial,
@@ -113,8 +190,10 @@ impl Broadcaster {
         for node in env.quorums.members() {
             if env.cx.view.reaches(node) && term.member(node).skipped != self.serial {
                 let (member, mut append) = (term.member_mut(node), append.clone());
-                if now >= member.resend {
-                    member.resend = add_unanswered(env, (node, member), content, &mut append);
+                member.asked = self.serial;
+                if member.payload.is_none_or(|it| it.seems_lost(env, node, member.answered)) {
+                    let work_ms = add_unanswered((node, member), content, &mut append);
+                    member.payload = Some(SentPayload { serial: self.serial, at: now, work_ms });
                 }
                 match round.offer() {
                     Some(offer) => offer.send(env, node, append),
@@ -125,13 +204,24 @@ impl Broadcaster {
     }
 }
 
-/// Adds the entry and the read, unless the replica has answered them. Returns when to resend them.
+impl SentPayload {
+    /// Whether to send it again. A large one may take long on a slow link, so that needs proof: the
+    /// replica has `answered` a broadcast that was not ahead of it.
+    fn seems_lost(self, env: &Env<'_, '_>, node: NodeId, answered: u64) -> bool {
+        let due = env.cx.latency.earliest_answer(node, self.at).plus_ms(RESEND_MS + self.work_ms);
+        env.now() >= due
+            && (self.work_ms == 0 || answered >= self.serial)
+            && !env.cx.is_busy(Work::Vote, node, self.at)
+    }
+}
+
+/// Adds the entry and the read, unless the replica has answered them. Returns the time that their
+/// size needs, in milliseconds.
 fn add_unanswered(
-    env: &Env<'_, '_>,
     (node, member): (NodeId, &Member),
     (entry, phase, round): Content<'_>,
     append: &mut Append,
-) -> Mono {
+) -> u64 {
     let (mut bytes, mut keys) = (0, round.offer().map_or(0, Offer::key_count));
     if phase != Phase::Decided && !member.has_accepted(entry) {
         (bytes, keys) = (entry.bytes(), keys + entry.items.len());
@@ -139,6 +229,5 @@ fn add_unanswered(
     }
     append.read = round.majority_read().and_then(|read| read.for_replica(node));
     keys += append.read.as_ref().map_or(0, |(_, read)| read.len());
-    let work_ms = bytes / RESEND_BYTES_PER_MS + keys / RESEND_KEYS_PER_MS;
-    env.cx.latency.earliest_answer(node, env.now()).plus_ms(RESEND_MS + work_ms as u64)
+    (bytes / RESEND_BYTES_PER_MS + keys / RESEND_KEYS_PER_MS) as u64
 }

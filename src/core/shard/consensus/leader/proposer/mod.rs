@@ -1,6 +1,7 @@
 //! The Paxos proposer: wins a ballot, and then gets one entry after another decided.
 
 mod broadcast;
+mod polls;
 mod room;
 mod term;
 
@@ -14,13 +15,14 @@ use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{
     Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, Survivor, VoterStatus, Window,
 };
 use crate::time::Mono;
-pub(super) use broadcast::Broadcaster;
+pub(super) use broadcast::{Activity, Broadcaster};
 pub(super) use term::{Member, Term};
 
 /// How long a commit notice waits for the next entry to carry it, in milliseconds.
@@ -71,18 +73,36 @@ impl Proposer {
     pub(super) fn begin_ballot(&mut self, env: &Env<'_, '_>, replica: &mut Replica, joint: bool) {
         self.term.renew(env, replica, joint);
         (self.stage, self.rollback) = (Stage::Campaign(Campaign::default()), Rollback::Unknown);
-        self.broadcaster.restart_at(env.now());
+        self.broadcaster.begin_campaign(env.now());
     }
 
-    pub(super) fn on_promise(&mut self, (from, at): (NodeId, Mono), of: Ballot, promise: Promise) {
+    pub(super) fn on_promise(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        (from, at): (NodeId, Mono),
+        of: Ballot,
+        promise: Promise,
+    ) {
         if let Stage::Campaign(campaign) = &mut self.stage
             && of == self.term.ballot
         {
+            if let Some(polls) = self.broadcaster.polls {
+                env.cx.time_answer(Work::Vote, from, polls.sent);
+            }
             let (_, is_trusted) = promise;
             if is_trusted {
                 self.term.member_mut(from).heard = Some(at);
             }
             campaign.on_promise(from, promise);
+        }
+    }
+
+    /// Measures how long a replica took for its first answer to broadcast number `serial`.
+    pub(super) fn time_answer(&self, env: &mut Env<'_, '_>, from: NodeId, serial: u64) {
+        if serial > self.term.member(from).answered
+            && let Some(sent) = self.broadcaster.sent_at(serial)
+        {
+            env.cx.time_answer(Work::Vote, from, sent);
         }
     }
 
@@ -99,6 +119,7 @@ impl Proposer {
         replica: &mut Replica,
     ) -> Option<Recovery> {
         let Stage::Campaign(campaign) = &mut self.stage else { return None };
+        self.broadcaster.pace_campaign(env, &self.term);
         let step = campaign.advance(env, replica, &self.term, &mut self.broadcaster);
         if let Recovery::Propose(first) = &step {
             self.term.set_handover_point(env, first.head.last);
@@ -236,12 +257,17 @@ impl Proposer {
     }
 
     /// Sends the state of the log to the replicas, if a broadcast is due.
-    pub(super) fn broadcast(&mut self, env: &mut Env<'_, '_>, round: &RoundState, is_idle: bool) {
+    pub(super) fn broadcast(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        round: &RoundState,
+        activity: Activity,
+    ) {
         if self.term.complete_handover(env) {
             self.broadcast_by(env.now());
         }
         if let Stage::Leading(entry, phase) = &self.stage {
-            self.broadcaster.advance(env, &mut self.term, (entry, *phase, round), is_idle);
+            self.broadcaster.advance(env, &mut self.term, (entry, *phase, round), activity);
         }
     }
 
@@ -251,7 +277,7 @@ impl Proposer {
 
     /// Makes the next broadcast, which is due at once, carry the entry or read to every replica.
     pub(super) fn send_to_all(&mut self, now: Mono) {
-        self.term.members.values_mut().for_each(|member| member.resend = now);
+        self.term.members.values_mut().for_each(|member| member.payload = None);
         self.broadcast_by(now);
     }
 

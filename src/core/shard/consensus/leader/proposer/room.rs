@@ -7,6 +7,7 @@ use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
+use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::protocol::byte;
 use crate::shard::protocol::consensus::LogEntry;
 
@@ -50,9 +51,18 @@ impl Term {
         let cause = full
             .map(|node| format!(", and the disk or memory of {} is full", env.cx.view.name(node)));
         let cause = cause.unwrap_or_default();
-        let detail = format!(
-            "{name} did not hear from a majority in time{cause}; nothing was applied; retry"
-        );
+        let has_answered = |node| {
+            let member = self.member(node);
+            node == env.me || member.heard.is_some() && member.answered >= member.asked
+        };
+        let is_own_disk = env.cx.stalled_since().is_some()
+            || env.cx.disk_wait_ms() >= POLL_MS && env.quorums.is_quorum(self.ballot, has_answered);
+        let problem = if is_own_disk {
+            "waited too long for its own disk"
+        } else {
+            "did not hear from a majority in time"
+        };
+        let detail = format!("{name} {problem}{cause}; nothing was applied; retry");
         Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use super::broadcast::SentPayload;
 use crate::api::Lag;
 use crate::causality::{Dot, NodeId};
 use crate::limits::PRIMARY_SILENCE_MS;
@@ -43,8 +44,10 @@ pub(crate) struct Member {
     pub(crate) heard: Option<Mono>,
     /// The last broadcast that left the replica out, because enough others were asked to read.
     pub(super) skipped: u64,
-    /// When the current entry or read may be sent to the replica again.
-    pub(super) resend: Mono,
+    /// The last broadcast that the replica was sent.
+    pub(super) asked: u64,
+    /// Set once the current entry or read was sent to the replica.
+    pub(super) payload: Option<SentPayload>,
 }
 
 impl Member {
