@@ -58,6 +58,7 @@ pub use messages::{
     RecoveredShard, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
+pub use wal::reserve_bytes;
 pub use wal::{Wal, WalExt};
 
 // The released names.

@@ -444,6 +444,29 @@ fn a_disk_without_room_for_a_segment_is_compacted_all_the_same() {
     assert!(node.wal.is_idle());
 }
 
+/// A node that joins twenty others takes this share of each segment.
+#[test]
+fn a_full_disk_gets_room_when_a_twentieth_of_its_keys_are_deleted() {
+    const BYTES: u64 = 512 * 1024;
+    let key = |number: usize| Key::plain(format!("key {number}"));
+    let mut node = Node::start(config(1, BYTES), MemoryDisk::of_bytes(40 * BYTES), 0);
+    let mut count = 0;
+    while !node.wal.status().full {
+        node.put(&key(count), Some(&[7; 8_000]));
+        node.settle();
+        count += 1;
+    }
+    for number in (0..count).step_by(20) {
+        node.put(&key(number), None);
+        node.settle();
+    }
+    for _ in 0..50 {
+        node.pass(1_001);
+    }
+    assert!(!node.wal.status().full, "{:?}", node.wal.status());
+    assert_eq!(node.value(&key(1)), Ok(Some(vec![7; 8_000])));
+}
+
 /// Other files have used up the next segment's space, and there is nothing to compact.
 #[test]
 fn the_wal_uses_short_segments_when_a_full_one_does_not_fit() {

@@ -3,7 +3,7 @@
 //! A delete frees no space until a compaction, and the WAL may take twice its live bytes and some
 //! segments. So eviction does not watch the free space. It keeps the live bytes low enough for
 //! compaction to stay within the space that the WAL has or could take. If compaction falls behind
-//! all the same, writes wait for it before the disk is full.
+//! all the same, writes wait for it before the disk is full, with or without eviction.
 
 use super::Wal;
 use crate::limits::{EVICTION_DISK_PERCENT, SEGMENT_BYTES_FIRST};
@@ -49,7 +49,7 @@ impl Wal {
         let usable = room.saturating_sub(SPARE_SEGMENTS * segment).max(room / 4);
         self.maintenance.capacity.live_max = Some(usable / 100 * EVICTION_DISK_PERCENT);
         let margin = (SPARE_SEGMENTS * segment).min(room / 4);
-        let is_low = self.maintenance.capacity.is_watched && free < reserve.saturating_add(margin);
+        let is_low = free < reserve.saturating_add(margin);
         // Set first, because `can_free_space` counts sparse segments only on a tight disk.
         self.maintenance.capacity.is_tight = is_low;
         self.maintenance.capacity.is_tight = is_low && self.can_free_space();

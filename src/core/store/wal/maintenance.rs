@@ -451,8 +451,14 @@ impl Wal {
         let whole = self.space().segment_bytes();
         let sizes = [whole.max(wanted), wanted + whole / SHORT_SHARE, wanted + 2 * PAGE_BYTES];
         let [whole, short, least] = sizes.map(|bytes| bytes.next_multiple_of(PAGE_BYTES));
-        let fits = |bytes: &u64| !self.full || *bytes <= free;
-        [whole, short].into_iter().find(fits).unwrap_or(least.min(whole))
+        // A whole segment must not take the space that the output of a compaction needs.
+        if !self.full || 2 * whole <= free {
+            whole
+        } else if short <= free {
+            short
+        } else {
+            least.min(whole)
+        }
     }
 
     /// Prepares a segment, unless a spare exists or compaction must go first.
@@ -525,8 +531,7 @@ impl Wal {
         // Without a new MANIFEST no old segment can be removed, and the disk would stay full.
         let manifest = encode_manifest(self.config.node, self.format.wanted, &self.listable());
         let manifest = to_u64(manifest.len());
-        let reserve = RESERVE_SEGMENTS * self.config.segment_bytes + 2 * manifest + PAGE_BYTES;
-        let share = (total / FREE_SHARE).min(FREE_BYTES_MAX);
+        let reserve = reserve_bytes(self.config.segment_bytes, total, manifest);
         self.maintenance.space_due = now.mono.plus_ms(SPACE_MS);
         // A compaction's allowance grows only when the free space has grown.
         let has_spare = self.segments.files.values().any(|held| held.spare && !held.damaged);
@@ -535,9 +540,9 @@ impl Wal {
         let room_max = if free > self.maintenance.free { u64::MAX } else { self.maintenance.room };
         self.maintenance.room = free.saturating_sub(kept).min(room_max);
         self.maintenance.free = free;
-        let has_new_excess = self.measure_capacity(free, reserve.max(share));
+        let has_new_excess = self.measure_capacity(free, reserve);
         self.measure_headroom(free, has_new_excess);
-        self.set_full(free < reserve.max(share));
+        self.set_full(free < reserve);
     }
 
     fn set_full(&mut self, full: bool) {
@@ -548,6 +553,12 @@ impl Wal {
             self.notify_all(&WalNotification::Space { full });
         }
     }
+}
+
+/// The free bytes below which a file system of `total` bytes counts as full.
+pub fn reserve_bytes(segment_bytes: u64, total: u64, manifest_bytes: u64) -> u64 {
+    let needed = RESERVE_SEGMENTS * segment_bytes + 2 * manifest_bytes + PAGE_BYTES;
+    needed.max((total / FREE_SHARE).min(FREE_BYTES_MAX))
 }
 
 impl Task {

@@ -49,6 +49,7 @@ use append::{Append, Lsns};
 use compaction::request_ids::Ages;
 use format_gate::FormatGate;
 use maintenance::Maintenance;
+pub use maintenance::reserve_bytes;
 use queue::{Put, Queue};
 pub(super) use segments::SegmentInfo;
 use segments::Segments;

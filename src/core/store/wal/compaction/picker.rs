@@ -4,6 +4,7 @@
 //! Log-Structured File System", 1991.
 
 use crate::ordering::OrderBy;
+use crate::store::format::codec::to_u64;
 use crate::store::wal::{SegmentInfo, Wal};
 
 /// The percentage of dead bytes at which a segment is worth compacting.
@@ -11,8 +12,15 @@ const DEAD_PERCENT: u64 = 40;
 /// The threshold when space must be freed. With sidecars, 40 would let the WAL exceed twice its
 /// live bytes.
 const DEAD_PERCENT_OVER_THRESHOLD: u64 = 30;
-/// The threshold while the disk is full.
+/// The threshold while the disk is full or nearly so.
 const DEAD_PERCENT_FULL: u64 = 10;
+/// The same for a segment with at least [`GAIN_BYTES_MIN`] dead bytes. A node that joins a large
+/// cluster takes only a few percent of every segment.
+const DEAD_PERCENT_LEAST: u64 = 2;
+/// Fewer dead bytes may be used up by the clocks and the padding of a compaction's output.
+const GAIN_BYTES_MIN: u64 = 16 * 1024;
+/// With a headroom under 1/`CRAMPED_SHARE` of a segment, deletes need whatever can be freed.
+const CRAMPED_SHARE: u64 = 4;
 /// A cold segment is small if it is under 1/`SMALL_SHARE` of a full segment.
 const SMALL_SHARE: u64 = 4;
 /// The number of small segments that triggers a merge.
@@ -71,10 +79,19 @@ impl Wal {
 
     /// Whether a sealed segment has enough dead bytes to be worth compacting by itself.
     pub(in crate::store) fn is_mostly_dead(&self, held: &SegmentInfo) -> bool {
-        let worth = if self.full { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
+        let capacity = &self.maintenance.capacity;
+        // Eviction makes more records dead, so it pays to wait for that.
+        let is_short = self.full || capacity.is_tight && !capacity.is_watched;
+        if is_short && held.used_and_dead().1 >= GAIN_BYTES_MIN {
+            let is_cramped = |bytes| to_u64(bytes) < self.config.segment_bytes / CRAMPED_SHARE;
+            if dead_percent(held) >= DEAD_PERCENT_LEAST || self.headroom().is_some_and(is_cramped) {
+                return true;
+            }
+        }
+        let worth = if is_short { DEAD_PERCENT_FULL } else { DEAD_PERCENT };
         // Large groups leave the ends of segments unused.
         let is_sparse = !held.segment.cold && held.live < held.segment.bytes / 100 * (100 - worth);
-        dead_percent(held) >= worth || self.maintenance.capacity.is_tight && is_sparse
+        dead_percent(held) >= worth || capacity.is_tight && is_sparse
     }
 }
 
