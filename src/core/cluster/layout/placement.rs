@@ -6,6 +6,9 @@
 //! flow network, so that few of them move. Everything is sorted and ties are broken by SHA-256, so
 //! every node computes the same table. All arithmetic is in integers.
 //!
+//! When nodes only join, only they receive replicas if quotas and zones allow that, because the
+//! others may be full.
+//!
 //! Invariants of the result: each replica set has min(replicas, owners) distinct nodes; no zone has
 //! more than [`zone_ceiling`] nodes in a replica set; each node holds exactly its quota; each node
 //! is first in the floor or ceiling of its share of the replica sets. Source: ours, after the
@@ -48,6 +51,7 @@ pub fn next(
     let mut flow = Flow::new(&owners, usize::from(partitions), usize::from(replicas));
     flow.keep(previous);
     flow.shed();
+    flow.restrict_to_newcomers(previous);
     flow.fill();
     rank(previous, &owners, flow.sets)
 }
@@ -124,6 +128,8 @@ struct Flow {
     node_order: Vec<Vec<u64>>,
     zone_order: Vec<Vec<usize>>,
     ids: BTreeMap<NodeId, usize>,
+    /// The partitions that a node is restricted to. A node without an entry may take any.
+    allowed: BTreeMap<usize, BTreeSet<usize>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,6 +182,7 @@ impl Flow {
                 })
                 .collect(),
             zone_order,
+            allowed: BTreeMap::new(),
             ids: owners.iter().enumerate().map(|(index, owner)| (owner.id, index)).collect_map(),
             zone_of,
             members,
@@ -221,10 +228,27 @@ impl Flow {
         }
     }
 
+    /// If nodes join and none leaves, restricts the old nodes to the partitions that they had.
+    fn restrict_to_newcomers(&mut self, previous: &[Owners]) {
+        let mut had = BTreeMap::<usize, BTreeSet<usize>>::new();
+        for (partition, set) in previous.iter().enumerate() {
+            for id in set {
+                let Some(&node) = self.ids.get(id) else { return };
+                had.entry(node).or_default().insert(partition);
+            }
+        }
+        if had.len() < self.ids.len() {
+            self.allowed = had;
+        }
+    }
+
     fn fill(&mut self) {
         for partition in 0..self.sets.len() {
             while self.sets[partition].len() < self.set {
-                assert!(self.augment(partition), "quotas within zone and node ceilings can be met");
+                if !self.augment(partition) {
+                    assert!(!self.allowed.is_empty(), "quotas within the ceilings can be met");
+                    self.allowed.clear();
+                }
             }
         }
     }
@@ -267,6 +291,7 @@ impl Flow {
                     .iter()
                     .copied()
                     .filter(|node| !self.sets[partition].contains(node))
+                    .filter(|node| self.allowed.get(node).is_none_or(|it| it.contains(&partition)))
                     .collect();
                 // The emptiest first: load - quota, shifted so that it stays unsigned.
                 nodes.order_by_key(|&node| {

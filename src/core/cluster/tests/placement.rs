@@ -96,6 +96,26 @@ fn balance_and_movement_are_those_of_the_model() {
     }
 }
 
+#[test]
+fn a_join_gives_the_old_nodes_nothing() {
+    for (partitions, zones, replicas) in
+        [(8, 1, 2), (32, 1, 3), (256, 1, 3), (64, 3, 3), (64, 1, 5)]
+    {
+        let (mut roles, mut table) = (Roles::new(), Table::new());
+        for number in 0..12 {
+            add(&mut roles, number, usize::from(number) % zones, 1);
+            let joined = place(&table, &roles, partitions, replicas);
+            check_invariants(&joined, &roles, partitions, replicas);
+            let (_, share) = loads(&joined, &roles).pop_last().unwrap();
+            assert!(
+                number == 0 || moved(&table, &joined) == share,
+                "node {number} of {partitions}"
+            );
+            table = joined;
+        }
+    }
+}
+
 fn check_movement(before: &Table, after: &Table, roles: &Roles, least: usize, ring: &str) {
     assert_eq!(moved_at_least(before, after, roles), least, "{ring}");
     let moved = moved(before, after);
