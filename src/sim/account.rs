@@ -137,6 +137,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("A1 D2 D5 E1 E2 O2 Q1 T2", tally.ok > 0),
         ("S1", tally.session_reads > 0),
         ("Q2", truth.history.quorum_writes().next().is_some()),
+        ("R3", !world.operator.kept_full.is_empty()),
         ("I1", books.account.faults.get("clone").is_some_and(|it| it.injected > 0)),
     ] {
         if has_run {

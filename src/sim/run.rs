@@ -118,6 +118,7 @@ pub(super) fn run_phases(world: &mut World) {
         conversions::open(world);
         work(world);
         world.clients.stop();
+        faults::growth::check_full_join(world);
         faults::finish_ring_changes(world);
         liveness::check_liveness(world);
         world.heal();

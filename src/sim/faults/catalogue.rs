@@ -114,6 +114,12 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE, SPAN],
     },
     Kind {
+        name: "memory_stays_full",
+        area: Area::Process,
+        does: "leaves a running process no memory for new values; joins must complete anyway",
+        fields: &[NODE],
+    },
+    Kind {
         name: "power_loss",
         area: Area::Process,
         does: "cuts the power; each unsynced sector is either kept or lost",
@@ -308,6 +314,12 @@ pub const CATALOGUE: &[Kind] = &[
         name: "lost_file",
         area: Area::Disk,
         does: "deletes an older log segment, provided that all its records also exist elsewhere",
+        fields: &[NODE],
+    },
+    Kind {
+        name: "disk_stays_full",
+        area: Area::Disk,
+        does: "leaves a disk only its reserve; joins must complete anyway",
         fields: &[NODE],
     },
     Kind {

@@ -114,6 +114,8 @@ pub enum RotTarget {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ActiveDiskFaults {
     pub(crate) full_until_us: u64,
+    /// Whether the disk reports that only its reserve is free, whatever it holds.
+    pub(crate) has_only_reserve: bool,
     slow_until_us: u64,
     slow_us: u64,
     /// When the last operation from the previous slow period completes.

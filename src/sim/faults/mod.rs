@@ -5,6 +5,7 @@ pub(super) mod budget;
 mod catalogue;
 mod client;
 mod disk;
+pub(crate) mod growth;
 mod network;
 mod operator;
 mod planned;

@@ -12,11 +12,14 @@ use rand::seq::IndexedRandom as _;
 use sha2::{Digest as _, Sha256};
 
 use super::RingStep;
+use super::growth::Resource;
 use crate::oracle::GroundTruth;
 use crate::world::{Env, Family, Hosts, Place, Process, SimDisk};
 
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
+    /// The nodes that get no more room until the joins have completed.
+    pub(crate) kept_full: BTreeMap<Place, Resource>,
     /// Hosts whose node is no longer a member.
     pub(super) removed: BTreeSet<Place>,
     /// Hosts that are to join again once they are removed.
@@ -92,6 +95,8 @@ impl Operator {
             RingStep::Join
             | RingStep::Stop
             | RingStep::FullMemory(_)
+            | RingStep::DiskStaysFull
+            | RingStep::MemoryStaysFull
             | RingStep::LoseSite
             | RingStep::Upgrade => None,
         }

@@ -128,6 +128,7 @@ impl<'a> Planner<'a> {
             }
         }
         steps.extend(crate::ring_failures::plan::draw_steps(options));
+        self.draw_full_join(&mut steps);
         // Drop recoveries scheduled after the end; the end of the run heals everything.
         steps.retain(|step| step.at_us <= span_us);
         steps.order_by_key(|step| step.at_us);

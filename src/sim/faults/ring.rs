@@ -8,6 +8,7 @@ use peerage_core::cluster::message::CODE_REMOVED;
 use peerage_core::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use rand::RngExt as _;
 
+use super::growth::Resource;
 use super::planner::Plan;
 use super::{Fault, NodeFault, Part, Planner, operator, sites};
 use crate::oracle::cluster::ring_watch;
@@ -54,6 +55,10 @@ pub enum RingStep {
     RemoveSite,
     /// The node is asked to raise the cluster to the newest feature level.
     Upgrade,
+    /// The node's disk has only its reserve left, until the joins of the run have completed.
+    DiskStaysFull,
+    /// The node's memory is full until then, or until it restarts during the workload.
+    MemoryStaysFull,
 }
 
 impl RingStep {
@@ -70,6 +75,8 @@ impl RingStep {
             Self::LoseSite => ("lose_site", Vec::new()),
             Self::RemoveSite => ("remove_site", Vec::new()),
             Self::Upgrade => ("upgrade", Vec::new()),
+            Self::DiskStaysFull => ("disk_stays_full", Vec::new()),
+            Self::MemoryStaysFull => ("memory_stays_full", Vec::new()),
         }
     }
 
@@ -86,6 +93,8 @@ impl RingStep {
             ("lose_site", []) => Self::LoseSite,
             ("remove_site", []) => Self::RemoveSite,
             ("upgrade", []) => Self::Upgrade,
+            ("disk_stays_full", []) => Self::DiskStaysFull,
+            ("memory_stays_full", []) => Self::MemoryStaysFull,
             (_, _) => return None,
         })
     }
@@ -100,7 +109,8 @@ impl RingStep {
             Self::ForceRemove => String::from("is to be forced out"),
             Self::Stop => String::from("stops gracefully"),
             Self::FullMemory(0) => String::from("has free memory again"),
-            Self::FullMemory(_) => String::from("runs out of memory"),
+            Self::FullMemory(_) | Self::MemoryStaysFull => String::from("runs out of memory"),
+            Self::DiskStaysFull => String::from("runs out of disk space"),
             Self::LoseSite => String::from("is destroyed with its whole site"),
             Self::RemoveSite => String::from("is to be removed with its whole site"),
             Self::Upgrade => String::from("is asked to upgrade the cluster"),
@@ -119,6 +129,8 @@ impl World {
         match step {
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
+            RingStep::DiskStaysFull => self.keep_full(place, Resource::Disk),
+            RingStep::MemoryStaysFull => self.keep_full(place, Resource::Memory),
             RingStep::Join => self.join(place),
             RingStep::Upgrade => return self.upgrade(place),
             RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),

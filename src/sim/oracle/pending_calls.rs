@@ -145,7 +145,7 @@ impl PendingCalls {
             Message::Relay(relay) if relay.origin().is_none() => {
                 relayed_items(&relay).into_iter().map(|(home, item)| knows(home, item)).collect()
             }
-            Message::Ring(RingMessage::Clock { partition, clock })
+            Message::Ring(RingMessage::Clock { partition, clock, .. })
             | Message::ClockSummary { partition, clock: Some(clock), .. } => {
                 vec![Statement::Clock(partition, clock)]
             }

@@ -49,6 +49,8 @@ pub struct Extras {
     pub(crate) content_check_us: u64,
     /// Whether the run ends with the loss of most replicas of large collections.
     pub(crate) disaster: bool,
+    /// Whether the founders fill up before the newcomers join.
+    pub(crate) full_join: bool,
     /// Mean time between graceful stops, in microseconds; 0 means never.
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.

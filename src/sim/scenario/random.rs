@@ -99,6 +99,7 @@ pub impl Scenario {
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
         crate::ring_failures::plan::draw_options(&mut options);
         options.draw_level();
+        options.draw_growth();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -235,6 +236,7 @@ mod tests {
         let seeds: Vec<Options> = (1..300).map(|seed| Scenario::random(seed).options).collect();
         assert!(seeds.iter().any(|it| it.log.conditional > 0));
         assert!(seeds.iter().any(|it| it.log.extras.mergers > 0));
+        assert!(seeds.iter().filter(|it| it.log.extras.full_join).count() >= 10);
         let with_sites: Vec<&Options> = seeds.iter().filter(|it| !it.sites().is_empty()).collect();
         assert!((40..80).contains(&with_sites.len()), "{}", with_sites.len());
         assert!(with_sites.iter().any(|it| it.sites().len() == 3));

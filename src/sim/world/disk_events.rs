@@ -9,6 +9,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::disk::{SECTOR_BYTES, WriteTarget};
 use super::{Env, Family, Hosts, Place};
+use crate::faults::growth::RESERVE_ONLY;
 use crate::faults::{BadWrite, DiskFault, Fault};
 use crate::oracle::GroundTruth;
 
@@ -64,6 +65,9 @@ impl Disks<'_> {
         let host = &mut self.hosts[place];
         if host.disk_faults.full_until_us <= self.env.now_us {
             host.disk.faults.capacity = u64::MAX;
+        }
+        if host.disk_faults.has_only_reserve && matches!(op, DiskOp::Space) {
+            return Ok(RESERVE_ONLY);
         }
         let node = host.node;
         if let DiskOp::Write { file, offset, parts } = &op {

@@ -21,6 +21,8 @@ pub enum RingMessage {
         partition: PartitionId,
         /// Its clock.
         clock: PartitionClock,
+        /// Whether the replica has no room for what it lacks. Set from feature level 5 on.
+        is_full: bool,
     },
     /// Asks a replica for a page of the request ids that it remembers.
     AskRequests(RequestsPage),

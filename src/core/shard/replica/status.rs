@@ -7,6 +7,7 @@
 //!
 //! Every replica merges the deletes of other replicas, whatever its status. One that is starting or
 //! rebuilding also stores and acknowledges their writes, so it counts for a write quorum.
+//! A full one still votes, is a source for new owners, and purges the partitions that it gives up.
 
 use Condition::{
     DiskFull, MemoryFull, NoActor, Outdated, Rebuilding, Stalled, Starting, Stopping, SuspectClock,
@@ -48,6 +49,9 @@ pub(crate) enum Duty {
     SpreadRemoval,
     /// Store a new value, and count for the quorum of that write.
     StoreValues,
+    /// Take in the writes that a former owner of the partition has and this replica lacks. A ring
+    /// change does not wait for a replica that may not, since only its end makes room.
+    TakeHandover,
     /// Mint the dot of a plain write.
     LeadWrite,
     /// Set or judge an expiry for other replicas, as every leader of a consensus log does.
@@ -73,7 +77,7 @@ impl Duty {
             }
             Self::ServeFeed => (&[Rebuilding, Starting], &[Stalled]),
             Self::SpreadRemoval => (&[Rebuilding, Starting, NoActor, Outdated], &[]),
-            Self::StoreValues => (&[DiskFull, MemoryFull], &[]),
+            Self::StoreValues | Self::TakeHandover => (&[DiskFull, MemoryFull], &[]),
             Self::LeadWrite => (&[Rebuilding, NoActor, Outdated], &[Stalled]),
             Self::JudgeExpiry => (&[SuspectClock], &[]),
             Self::LeadLog => {

@@ -182,6 +182,9 @@ impl Ownership {
             partition.resume_minting(last);
         }
         partition.former_clock = self.last_clocks.remove(&id).filter(|_| !is_complete);
+        if !is_complete && layout.must_receive(view.me, id) && cx.view.has_level_5() {
+            partition.claimed = self.recovered.get(&id).cloned().map(Box::new);
+        }
         cx.partitions.own(partition);
         undo::open(cx, id);
         self.unrecovered.push(id);

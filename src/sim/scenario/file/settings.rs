@@ -196,6 +196,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Whether, after all other checks, most replicas of two large collections are lost during a
     // catch-up and removed by force.
     setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
+    // Whether the founders' disks or memory fill up late in the run, and the newcomers then join.
+    setting("random", "full_join", ANY, |o| Slot::Flag(&mut o.log.extras.full_join)),
     // Further clients that require a healthy majority to serve writes through the log (V2).
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
     // Further clients whose requests must survive one failure during a ring change (R3).

@@ -94,6 +94,9 @@ pub(crate) struct Partition {
     /// While rebuilding a partition that this process gave up intact: its clock at that time, which
     /// completes the contexts of the records that are left from then.
     pub(crate) former_clock: Option<PartitionClock>,
+    /// While a ring change copies it here: the events that the WAL claims from an earlier time.
+    /// The next start claims them again, so the copy must include every one that still exists.
+    pub(crate) claimed: Option<Box<PartitionClock>>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
     /// merged object did not know. Only another replica can say what that version replaced. A
     /// comparison adds the keys on which its sources differ although no clock shows it.
@@ -291,6 +294,7 @@ impl Partition {
         self.state = State::Ready;
         self.renewed.clear();
         self.former_clock = None;
+        self.claimed = None;
         self.has_orphans = false;
     }
 

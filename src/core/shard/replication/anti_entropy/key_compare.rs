@@ -477,10 +477,16 @@ impl KeyCompareOp {
             (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
                 && is_unknown(object)
         };
+        // The sources may have been full when this node purged its former copy (`ring/purge.rs`).
+        let lacks_claimed = || {
+            owned.claimed.as_ref().is_some_and(|it| self.known.lacks(it) > 0)
+                && !planted(ExtraBug::RegainedCopyIncomplete)
+        };
         let finds = owned.is_rebuilding()
             && !transfer::living_holders(cx.view, self.partition)
                 .all(|it| self.replicas.contains(&it))
             && (mine.items.iter().any(is_orphan)
+                || lacks_claimed()
                 || remains.any(|list| list.items.values().any(is_unknown)))
             && !planted(ExtraBug::RebuildKeepsOrphans);
         sometimes!("a rebuild waited for every holder", finds);

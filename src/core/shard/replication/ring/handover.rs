@@ -3,21 +3,20 @@
 //! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
 //! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it
 //! records its clock and waits until a majority of the new owners in every site know as much.
-//! Anti-entropy sends them what they lack.
+//! Anti-entropy sends them what they lack. Owners without room are excused (`coverage.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Coverage, RETRY_MS, Ring};
-use crate::causality::{Actor, NodeId, PartitionClock};
-use crate::cluster::{Layout, LayoutRingExt};
+use super::Ring;
+use super::coverage::{Coverage, OwnerClock};
+use crate::causality::{Actor, NodeId};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, RingMessage, Seq};
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::{AntiEntropy, BatchLocks};
-use crate::shard::view::Quorum;
-use crate::time::Mono;
 
 /// Partitions whose owners are asked for their clocks in one round.
 pub(super) const ASKED_MAX: usize = 256;
@@ -43,40 +42,6 @@ impl Handovers {
             self.open.remove(&id);
             self.done.remove(&id);
         }
-    }
-}
-
-impl Coverage {
-    pub(super) fn of(goal: PartitionClock) -> Self {
-        Self { goal, covered_by: BTreeSet::new(), ask_at: Mono(0) }
-    }
-
-    /// Takes in an owner's clock, and returns whether it covers the goal.
-    pub(super) fn on_clock(&mut self, node: NodeId, clock: &PartitionClock) -> bool {
-        let covers = clock.lacks(&self.goal) == 0;
-        if covers {
-            self.covered_by.insert(node);
-        }
-        covers
-    }
-
-    /// Whether a majority of the owners in every site covers the goal, or all that are alive.
-    fn is_on_majorities(&self, layout: &Layout, owners: &[NodeId]) -> bool {
-        layout.sites().all(|site| {
-            let owners = layout.in_site(owners, site);
-            let living = owners.iter().filter(|&&node| !layout.is_given_up(node)).count();
-            let covered = owners.iter().filter(|node| self.covered_by.contains(node)).count();
-            covered >= living.min(Quorum::majority(&owners).size())
-        })
-    }
-
-    /// The owners to ask now.
-    pub(super) fn take_due(&mut self, owners: &[NodeId], now: Mono) -> Vec<NodeId> {
-        if now < self.ask_at {
-            return Vec::new();
-        }
-        self.ask_at = now.plus_ms(RETRY_MS);
-        owners.iter().copied().filter(|node| !self.covered_by.contains(node)).collect()
     }
 }
 
@@ -118,17 +83,17 @@ impl Ring {
         &mut self,
         cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
-        from: NodeId,
         partition: PartitionId,
-        clock: &PartitionClock,
+        owner: OwnerClock<'_>,
     ) {
+        let OwnerClock { node: from, clock, .. } = owner;
         if !cx.view.replicas(partition).contains(&from) {
             return;
         }
         self.touch();
-        self.purges.on_clock(partition, (from, clock), cx.view.replicas(partition).len());
+        self.purges.on_clock(partition, owner, cx.view.replicas(partition).len());
         if let Some(coverage) = self.handovers.open.get_mut(&partition)
-            && !coverage.on_clock(from, clock)
+            && !coverage.on_clock(owner)
         {
             sometimes!("an old owner had writes that a new owner lacked");
             anti_entropy.on_clock_summary(cx, from, partition, Some(clock), false);
@@ -147,6 +112,9 @@ pub(super) fn ask_for_clocks(cx: &mut Context<'_>, partition: PartitionId, nodes
 pub(super) fn on_ask_clock(cx: &mut Context<'_>, from: NodeId, partition: PartitionId) {
     if let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
-        cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock }));
+        let is_full = !cx.may(Duty::TakeHandover)
+            && cx.view.has_level_5()
+            && !planted(ExtraBug::JoinWaitsForFullOwners);
+        cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock, is_full }));
     }
 }

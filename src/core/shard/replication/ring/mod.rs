@@ -5,6 +5,7 @@
 //! `cluster/ring/mod.rs` describes the protocol.
 
 mod catch_up;
+mod coverage;
 pub(crate) mod fence;
 mod handover;
 mod purge;
@@ -12,10 +13,8 @@ mod rebuilds;
 mod sessions;
 pub(crate) mod transfer;
 
-use std::collections::BTreeSet;
-
 use super::{AntiEntropy, BatchLocks, Hints, Ownership};
-use crate::causality::{NodeId, PartitionClock};
+use crate::causality::NodeId;
 use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Obstacle, ShardReport};
 use crate::hash::PartitionId;
@@ -24,6 +23,7 @@ use crate::shard::protocol::{Recovered, RingMessage, Seq};
 use crate::shard::replica::{Condition, Duty, Partition};
 use crate::time::Mono;
 use catch_up::CatchUps;
+use coverage::OwnerClock;
 use fence::Fence;
 use handover::Handovers;
 use purge::Purges;
@@ -110,9 +110,10 @@ impl Ring {
     ) {
         match message {
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
-            RingMessage::Clock { partition, clock } => {
+            RingMessage::Clock { partition, clock, is_full } => {
                 self.on_log_position(cx, from, partition, &clock);
-                self.on_clock(cx, anti_entropy, from, partition, &clock);
+                let owner = OwnerClock { node: from, clock: &clock, is_full };
+                self.on_clock(cx, anti_entropy, partition, owner);
             }
             RingMessage::AskRequests(page) => self.on_ask_requests(cx, from, page),
             RingMessage::Requests(reply) => self.on_requests(cx, from, *reply),
@@ -209,13 +210,4 @@ fn blocks_ring_change(
     partition: PartitionId,
 ) -> bool {
     locks.is_writing(partition) || consensus.awaits_handover(cx, partition)
-}
-
-/// The owners of a partition that were found to know all that this replica knew.
-#[derive(Debug)]
-struct Coverage {
-    goal: PartitionClock,
-    covered_by: BTreeSet<NodeId>,
-    /// When the other owners are asked for their clocks.
-    ask_at: Mono,
 }

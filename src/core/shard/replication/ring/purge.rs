@@ -3,8 +3,13 @@
 //! The log keeps a partition's clock for ever, and a clock without its keys says that they were
 //! deleted. That is harmless only if every later source of the partition knows those events too.
 //! So nothing is deleted until every current owner's clock covers the one stored here.
+//! Owners without room are excused (`coverage.rs`). To make up for that, a node that regains the
+//! partition copies it from every holder, unless fewer know all that its WAL claims.
 //!
-//! This node's own events are exempt. The handover took its writes to a majority of the owners.
+//! Each deletion appends a tombstone, and only a compaction frees space. So a purge stays within
+//! the headroom of the disk, and advances as compactions restore that.
+//!
+//! This node's own events are exempt. The handover took its writes to the owners.
 //! What it minted as a mere holder of the partition names no value, and may reach nobody. The same
 //! holds for what other former holders minted, so events that no owner knows are waived too. A
 //! record with the value of such an event is kept and sent to the owners, and the wait begins
@@ -17,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::coverage::{Coverage, OwnerClock};
 use super::handover::ASKED_MAX;
-use super::{Coverage, Ring, handover};
+use super::{Ring, handover};
 use crate::api::CHUNK_BUCKET;
 use crate::causality::{ActorExt, Dot, NodeId, Object, PartitionClock, fill};
 use crate::hash::{Key, PartitionId, Token};
@@ -37,6 +43,11 @@ const WINDOW: usize = 128;
 const WINDOWS_MAX: usize = 32;
 /// The pause after a purge that had to keep a record, in milliseconds.
 const RESTART_MS: u64 = 5_000;
+/// The headroom that a window of tombstones needs, in bytes.
+const WINDOW_BYTES: usize = WINDOW * 256;
+/// The time between two windows without headroom, in milliseconds. A purge cannot stop altogether,
+/// because there may be nothing to compact yet.
+const CRAMPED_PAUSE_MS: u64 = 1_000;
 
 /// The partitions that a shard stores and does not own.
 #[derive(Debug, Default)]
@@ -47,6 +58,8 @@ pub(super) struct Purges {
     current: Option<Purge>,
     /// Windows that may still be read in this round.
     budget: usize,
+    /// When the next window may be read although the disk has no headroom.
+    cramped_until: Mono,
 }
 
 /// A partition that waits until its owners know what is stored here.
@@ -56,10 +69,9 @@ struct Leftover {
     stored: PartitionClock,
     /// Its goal is `stored` without the waived events.
     coverage: Coverage,
-    /// The owners that have sent a clock, and the join of those clocks.
+    /// The owners that have sent a clock.
     answered: BTreeSet<NodeId>,
-    known: PartitionClock,
-    /// The stored events that were in every clock of an owner.
+    /// The stored events that were in every clock of an owner with room.
     settled: PartitionClock,
     /// The whole clock, if this process gave the partition up while it was Ready.
     last_clock: Option<PartitionClock>,
@@ -68,25 +80,21 @@ struct Leftover {
 impl Leftover {
     fn of(stored: PartitionClock, last_clock: Option<PartitionClock>) -> Self {
         let coverage = Coverage::of(stored.clone());
-        Self {
-            settled: stored.clone(),
-            stored,
-            coverage,
-            answered: BTreeSet::new(),
-            known: PartitionClock::new(),
-            last_clock,
-        }
+        Self { settled: stored.clone(), stored, coverage, answered: BTreeSet::new(), last_clock }
     }
 
-    fn on_clock(&mut self, node: NodeId, clock: &PartitionClock, owners: usize) {
-        self.answered.insert(node);
-        self.known.join(clock);
-        self.settled = self.settled.common(clock);
-        if self.answered.len() >= owners && self.known.lacks(&self.coverage.goal) > 0 {
-            sometimes!("an old owner knew events that no owner knew");
-            self.coverage.goal = self.stored.common(&self.known);
+    fn on_clock(&mut self, owner: OwnerClock<'_>, owners: usize) {
+        let coverage = &mut self.coverage;
+        self.answered.insert(owner.node);
+        coverage.known.join(owner.clock);
+        if !owner.is_full {
+            self.settled = self.settled.common(owner.clock);
         }
-        self.coverage.on_clock(node, clock);
+        if self.answered.len() >= owners && coverage.known.lacks(&coverage.goal) > 0 {
+            sometimes!("an old owner knew events that no owner knew");
+            coverage.goal = self.stored.common(&coverage.known);
+        }
+        coverage.on_clock(owner);
     }
 
     /// Whether the owners may lack one of an object's values.
@@ -137,16 +145,17 @@ impl Purges {
     }
 
     /// Takes in the clock of one of a partition's `owners`.
-    pub(super) fn on_clock(
-        &mut self,
-        id: PartitionId,
-        (node, clock): (NodeId, &PartitionClock),
-        owners: usize,
-    ) {
+    pub(super) fn on_clock(&mut self, id: PartitionId, owner: OwnerClock<'_>, owners: usize) {
         if let Some(leftover) = self.leftovers.get_mut(&id) {
-            leftover.on_clock(node, clock, owners);
+            leftover.on_clock(owner, owners);
         }
     }
+}
+
+/// Whether the disk can take another window of tombstones, if every shard writes as much.
+fn has_headroom(cx: &Context<'_>) -> bool {
+    let needed = (cx.table.undurable_bytes() + WINDOW_BYTES) * usize::from(cx.partitions.shards());
+    cx.table.headroom().is_none_or(|bytes| bytes >= needed)
 }
 
 impl Ring {
@@ -192,8 +201,8 @@ impl Ring {
             let purges = &mut self.purges;
             if purges.current.is_none() {
                 let mut leftovers = purges.leftovers.iter();
-                let covered = leftovers
-                    .find(|(id, it)| it.coverage.covered_by.len() >= cx.view.replicas(**id).len());
+                let covered =
+                    leftovers.find(|(id, it)| it.coverage.is_on_all(cx.view.replicas(**id)));
                 let Some((&partition, _)) = covered else { return };
                 let from = Some(partition.tokens(layout.partitions).0);
                 purges.current = Some(Purge { partition, from, has_kept: false });
@@ -214,6 +223,12 @@ impl Ring {
                 self.touch();
                 continue;
             };
+            if !has_headroom(cx) {
+                if cx.now.mono < purges.cramped_until {
+                    return self.touch();
+                }
+                purges.cramped_until = cx.now.mono.plus_ms(CRAMPED_PAUSE_MS);
+            }
             purges.budget -= 1;
             let (_, last) = purge.partition.tokens(layout.partitions);
             let reached = self.delete_leftovers(cx, (from, last));
