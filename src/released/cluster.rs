@@ -28,8 +28,9 @@ pub mod message {
 pub mod ring {
     pub use peerage_core::cluster::ring::{
         CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY,
-        CODE_MEMBER_ALIVE, CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED,
-        CODE_OLD_MEMBER, CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus,
-        Command, JoinOptions, MemberPlan, MemberStatus, Plan, Report, SitePlan, SiteStatus, Status,
+        CODE_MEMBER_ALIVE, CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NO_ROOM,
+        CODE_NOT_UPGRADED, CODE_OLD_MEMBER, CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE,
+        ChangeStatus, Command, JoinOptions, MemberPlan, MemberStatus, Plan, Report, SitePlan,
+        SiteStatus, Status,
     };
 }

@@ -23,6 +23,7 @@ mod node;
 mod os;
 mod panic;
 mod peer;
+mod room;
 mod search;
 mod shared;
 #[cfg(test)]

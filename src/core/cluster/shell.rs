@@ -2,7 +2,7 @@
 
 use super::membership::versions::check_protocol;
 use super::message::{Ballot, WalPosition};
-use super::ring::{Command, Plan, RingView, ShardReport, Status};
+use super::ring::{Command, Plan, RingView, Room, ShardReport, Status};
 use super::{ClockReport, Cluster, Hello, Refusal};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
@@ -126,6 +126,11 @@ pub impl Cluster {
         if let Some(sum) = self.ring.on_shard_report(report, self.cx.settings.shards) {
             self.gossip.own_report = Some(sum);
         }
+    }
+
+    /// Says what this node stores and has left, for the plans of ring changes.
+    fn set_room(&mut self, room: Room) {
+        self.gossip.own_room = Some(room);
     }
 
     /// The check for the shards, if it has changed. Pass it on before the view of the same step.

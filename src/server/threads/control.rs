@@ -172,6 +172,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "pausing", super::pause::obey(Arc::clone(shared)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
+        panic::spawn(shared, "the room report", crate::room::watch(Rc::clone(&control)));
         panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));

@@ -25,6 +25,7 @@ pub(crate) struct RingState {
     change: Option<Change>,
     queued: Vec<String>,
     waits_for: Vec<String>,
+    shortages: Vec<String>,
     pub(crate) members: Vec<Member>,
     pub(crate) sites: Vec<SiteStatus>,
 }
@@ -82,13 +83,14 @@ impl RingState {
         });
         let queued = self.queued.iter().map(|what| format!("queued: {what}"));
         let blocked = self.waits_for.iter().map(|what| format!("waiting: {what}"));
+        let shortages = self.shortages.iter().map(|what| format!("warning: {what}"));
         // What a change copies is counted in its own line.
         let rebuilding =
             self.members.iter().filter(|it| it.rebuilding > 0 && self.change.is_none());
         let rebuilding = rebuilding.map(|member| {
             format!("rebuilding: {} on {}", counted(member.rebuilding, "replica"), member.name)
         });
-        change.chain(queued).chain(blocked).chain(rebuilding).collect()
+        change.chain(queued).chain(blocked).chain(shortages).chain(rebuilding).collect()
     }
 
     /// One line for each site, and one for what stops without it.

@@ -22,7 +22,7 @@ use super::facts::{Facts, GOSSIP_PEERS, Learned};
 use super::failure::detector::FailureDetector;
 use crate::causality::NodeId;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
-use crate::cluster::ring::Report;
+use crate::cluster::ring::{Report, Room};
 use crate::cluster::{Context, Digests, Hello, LayoutHash, LayoutRingExt, Message, Role};
 use crate::hash::PartitionId;
 use crate::time::Mono;
@@ -36,13 +36,15 @@ pub(crate) struct Gossip {
     pub(crate) facts: Facts,
     /// This node's progress in ring changes, which the next round publishes.
     pub(crate) own_report: Option<Report>,
+    /// What the shell has last measured, which is published with the report.
+    pub(crate) own_room: Option<Room>,
     moved: Moved,
     next_round: Mono,
 }
 
 impl Gossip {
     pub(crate) fn new(moved: Moved, now: Mono) -> Self {
-        Self { facts: Facts::default(), own_report: None, moved, next_round: now }
+        Self { facts: Facts::default(), own_report: None, own_room: None, moved, next_round: now }
     }
 
     pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
@@ -95,7 +97,8 @@ impl Gossip {
             self.facts.publish(cx.me, cx.generation, fact);
         }
         let layout = cx.chain.layout().filter(|it| it.has_level_2());
-        if let (Some(report), Some(layout)) = (&self.own_report, layout) {
+        if let (Some(report), Some(layout)) = (&mut self.own_report, layout) {
+            report.room = self.own_room;
             self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
         }
     }

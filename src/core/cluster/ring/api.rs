@@ -14,6 +14,8 @@ pub const CODE_UNKNOWN_MEMBER: &str = "unknown_member";
 pub const CODE_UNKNOWN_SITE: &str = "unknown_site";
 /// The change would remove the last copy of some data, or too many copies to rebuild it safely.
 pub const CODE_LAST_COPY: &str = "last_copy";
+/// The members that would receive data have no room for it.
+pub const CODE_NO_ROOM: &str = "no_room";
 /// The command is for dead members, and the member answers.
 pub const CODE_MEMBER_ALIVE: &str = "member_alive";
 /// The command needs the member, and it does not answer.
@@ -147,6 +149,9 @@ pub struct Status {
     pub queued: Vec<String>,
     /// What holds up the running or queued changes, with the way out; empty while they progress.
     pub waits_for: Vec<String>,
+    /// The members that probably lack room for the rest of the running change, in words.
+    #[serde(default)]
+    pub shortages: Vec<String>,
     /// Every member.
     pub members: Vec<MemberStatus>,
     /// Whether no change is running or queued, and every member that can be reached has reported

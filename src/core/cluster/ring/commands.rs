@@ -65,7 +65,9 @@ impl RingView<'_> {
             Err(refusal) if !plan.is_noop => return Err(refusal),
             Ok(()) | Err(_) => {}
         }
-        self.describe(now, &next, &mut plan);
+        let after = next.final_table();
+        self.describe(now, &next, &after, &mut plan);
+        self.check_room(command, &next, &after, &mut plan)?;
         Ok(Prepared { layout: next, plan, forced_voters })
     }
 
@@ -260,12 +262,11 @@ impl RingView<'_> {
         Err(Refusal::new(CODE_MEMBER_DOWN, text))
     }
 
-    /// Fills in what moves where once everything that `next` has queued is done.
-    fn describe(&self, now: &Layout, next: &Layout, plan: &mut Plan) {
-        let after = next.final_table();
+    /// Fills in what moves where, given the table `after` everything that `next` has queued.
+    fn describe(&self, now: &Layout, next: &Layout, after: &[Owners], plan: &mut Plan) {
         let count = |count: usize| u16::try_from(count).unwrap_or(u16::MAX);
         for (node, role) in &now.roles {
-            let sets = || next.table.iter().zip(&after).filter(|(_, set)| set.contains(node));
+            let sets = || next.table.iter().zip(after).filter(|(_, set)| set.contains(node));
             plan.members.push(MemberPlan {
                 name: role.name.clone(),
                 zone: role.zone_in_site().to_owned(),
@@ -280,7 +281,7 @@ impl RingView<'_> {
         plan.moves = plan.members.iter().map(|member| u32::from(member.receives)).sum();
         (plan.copies, plan.zones) = now.fewest_copies(after.iter().map(|set| set.to_vec()));
         for site in now.sites() {
-            describe_site(now, next, &after, site, plan);
+            describe_site(now, next, after, site, plan);
         }
         let absent = next.names(&self.absent_owners(next));
         if next.is_changing() && next.stage().is_none() && !absent.is_empty() {

@@ -64,6 +64,12 @@
 //! A change does not settle while a living old owner is down, because that node may hold an attempt
 //! that a later delete must still meet. Start it, or remove it.
 //!
+//! # Full nodes
+//!
+//! A join asks the old members to store no values. They receive no partition
+//! (`layout/placement.rs`), and from feature level 5 on nobody waits for them to catch up
+//! (`shard/replication/ring/coverage.rs`). Other changes do fill them, which `room.rs` checks.
+//!
 //! # Dead nodes
 //!
 //! A node counts as dead if the member that takes the command cannot reach it. It loses its vote at
@@ -95,6 +101,7 @@ mod driver;
 mod losses;
 mod replace;
 mod report;
+mod room;
 mod site_commands;
 mod site_status;
 #[cfg(test)]
@@ -108,15 +115,16 @@ mod view;
 
 pub use api::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
-    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
-    CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command, MemberPlan,
-    MemberStatus, Plan, SitePlan, SiteStatus, Status,
+    CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NO_ROOM, CODE_NOT_UPGRADED,
+    CODE_OLD_MEMBER, CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command,
+    MemberPlan, MemberStatus, Plan, SitePlan, SiteStatus, Status,
 };
 pub(super) use driver::{Driver, NextLink};
 pub use replace::JoinOptions;
 pub(super) use replace::join_request;
 pub(crate) use report::Obstacle;
 pub use report::{Report, ShardReport};
+pub use room::{Footprint, Room};
 pub use site_commands::LayoutAdviceExt;
 pub use state::{LayoutRingExt, Stage};
 pub(crate) use state::{RingState, meets_every_majority};

@@ -5,12 +5,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Room;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
 
 /// A member's progress, as gossip carries it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "ReportForm", from = "ReportForm")]
 #[non_exhaustive]
 pub struct Report {
     /// The ring epoch that every shard of the member has reached.
@@ -23,6 +25,28 @@ pub struct Report {
     pub(super) leftover: u16,
     /// A bit for each partition that it is rebuilding; empty if there is none.
     rebuilding: Vec<u8>,
+    /// Sent from feature level 5 on.
+    pub(in crate::cluster) room: Option<Room>,
+}
+
+/// The encoding of a report. Its fields are frozen, so the room travels with the obstacle.
+#[derive(Serialize, Deserialize)]
+struct ReportForm {
+    epoch: u32,
+    pending: u16,
+    obstacle: ObstacleForm,
+    leftover: u16,
+    rebuilding: Vec<u8>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum ObstacleForm {
+    None,
+    HoldsHints,
+    DiskFull,
+    MemoryFull,
+    Behind,
+    WithRoom(Obstacle, Room),
 }
 
 /// What keeps a member from doing its part in a ring change or in its logs. The first two variants
@@ -81,6 +105,10 @@ impl Report {
         self.pending == 0 && self.obstacle != Obstacle::HoldsHints
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        matches!(self.obstacle, Obstacle::DiskFull | Obstacle::MemoryFull)
+    }
+
     /// Whether the member cannot vote in some log yet. During a ring change a lack of room is
     /// reported in any case, and hides that.
     pub(super) fn is_behind(&self, layout: &Layout) -> bool {
@@ -98,7 +126,11 @@ impl Report {
             Obstacle::DiskFull | Obstacle::MemoryFull => layout.has_level_3(),
             Obstacle::Behind => layout.has_level_4(),
         };
-        Self { obstacle: if is_known { self.obstacle } else { Obstacle::None }, ..self.clone() }
+        Self {
+            obstacle: if is_known { self.obstacle } else { Obstacle::None },
+            room: self.room.filter(|_| layout.has_level_5()),
+            ..self.clone()
+        }
     }
 
     pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
@@ -112,12 +144,40 @@ impl Report {
 
     /// Its encoded size, about.
     pub(in crate::cluster) fn bytes(&self) -> usize {
-        16 + self.rebuilding.len()
+        16 + self.rebuilding.len() + self.room.map_or(0, |_| size_of::<Room>())
     }
 
     /// Whether a report from another node can be true.
     pub(in crate::cluster) fn is_valid(&self) -> bool {
         self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
+    }
+}
+
+impl From<Report> for ReportForm {
+    fn from(Report { epoch, pending, obstacle, leftover, rebuilding, room }: Report) -> Self {
+        let obstacle = match (obstacle, room) {
+            (_, Some(room)) => ObstacleForm::WithRoom(obstacle, room),
+            (Obstacle::None, None) => ObstacleForm::None,
+            (Obstacle::HoldsHints, None) => ObstacleForm::HoldsHints,
+            (Obstacle::DiskFull, None) => ObstacleForm::DiskFull,
+            (Obstacle::MemoryFull, None) => ObstacleForm::MemoryFull,
+            (Obstacle::Behind, None) => ObstacleForm::Behind,
+        };
+        Self { epoch, pending, obstacle, leftover, rebuilding }
+    }
+}
+
+impl From<ReportForm> for Report {
+    fn from(ReportForm { epoch, pending, obstacle, leftover, rebuilding }: ReportForm) -> Self {
+        let (obstacle, room) = match obstacle {
+            ObstacleForm::WithRoom(obstacle, room) => (obstacle, Some(room)),
+            ObstacleForm::None => (Obstacle::None, None),
+            ObstacleForm::HoldsHints => (Obstacle::HoldsHints, None),
+            ObstacleForm::DiskFull => (Obstacle::DiskFull, None),
+            ObstacleForm::MemoryFull => (Obstacle::MemoryFull, None),
+            ObstacleForm::Behind => (Obstacle::Behind, None),
+        };
+        Self { epoch, pending, obstacle, leftover, rebuilding, room }
     }
 }
 
@@ -141,8 +201,14 @@ mod tests {
         let layout = Layout::bootstrap(ClusterId([1; 16]), 1, 1, [(NodeId([1; 16]), role)].into());
         let layout = layout.at_level(2);
         for obstacle in [Obstacle::None, Obstacle::HoldsHints, Obstacle::DiskFull] {
-            let report =
-                Report { epoch: 300, pending: 2, obstacle, leftover: 4, rebuilding: vec![5] };
+            let report = Report {
+                epoch: 300,
+                pending: 2,
+                obstacle,
+                leftover: 4,
+                rebuilding: vec![5],
+                room: Some(Room::default()),
+            };
             let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
             let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();
             assert_eq!(read, (300, 2, obstacle == Obstacle::HoldsHints, 4, vec![5]));

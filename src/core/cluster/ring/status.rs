@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::state::Stage;
 use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, RoleExt};
+use crate::cluster::{Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, RoleExt};
 use crate::ordering::OrderBy;
 
 /// How long a member may take to report on a new phase before it is named, in milliseconds.
@@ -41,6 +41,7 @@ impl RingView<'_> {
             change: self.change_status(layout),
             queued: layout.intents(|is_running| !is_running),
             waits_for: self.waits_for(layout),
+            shortages: self.running_shortages(layout),
             members,
             is_settled: is_whole && !layout.is_changing(),
             sites: self.site_statuses(layout),
@@ -110,13 +111,21 @@ impl RingView<'_> {
             needed.extend(self.absent_owners(layout));
             needed.extend(&layout.extension.ring.joining);
         }
+        // A handover waits for full members only if no owner of a partition has room.
+        let is_excused = |node: &NodeId| {
+            layout.has_level_5()
+                && layout.stage() == Some(Stage::Moved)
+                && self.report_of(*node).is_some_and(Report::is_full)
+        };
         let mut involved = awaited.clone();
+        involved.retain(|node| !is_excused(node));
         // An awaited node may itself wait for replicas to copy from or to hand over to.
         for id in layout.partition_ids().filter(|&id| layout.joint_replica_set(id).is_some()) {
             let replica_set = layout.replica_set(id);
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
             if is_open && layout.stage() == Some(Stage::Moved) {
-                involved.extend(replica_set);
+                let are_all_full = replica_set.iter().all(is_excused);
+                involved.extend(replica_set.iter().filter(|it| are_all_full || !is_excused(it)));
             }
             for group in layout.majority_groups(replica_set, true).iter().filter(|_| is_open) {
                 if group.iter().filter(|&&node| self.cx.is_up(node)).count() <= group.len() / 2 {
@@ -161,6 +170,8 @@ impl RingView<'_> {
         };
         let way_out = if layout.stage() == Some(Stage::Joint) {
             ", or run `peerage cluster cancel`"
+        } else if layout.stage().is_some() && !layout.has_level_5() {
+            ", or run `peerage cluster upgrade`"
         } else {
             ""
         };

@@ -1,6 +1,7 @@
 //! What this node knows of the members, as far as ring changes depend on it.
 
 use super::Report;
+use super::room::Room;
 use crate::causality::NodeId;
 use crate::cluster::membership::failure::detector::FailureDetector;
 use crate::cluster::membership::gossip::Gossip;
@@ -31,6 +32,10 @@ impl<'a> RingView<'a> {
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {
         self.gossip.report_of(self.cx, node)
+    }
+
+    pub(super) fn room_of(&self, node: NodeId) -> Option<Room> {
+        if node == self.cx.me { self.gossip.own_room } else { self.report_of(node)?.room }
     }
 
     /// Whether a replica answers, and is not rebuilding the partition.

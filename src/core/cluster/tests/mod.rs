@@ -9,6 +9,7 @@ mod membership;
 mod paxos;
 mod placement;
 mod ring;
+mod room;
 mod rollback;
 mod seeds;
 mod sites;

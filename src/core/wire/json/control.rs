@@ -238,6 +238,7 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
         "change": change,
         "queued": ring.queued,
         "waits_for": ring.waits_for,
+        "shortages": ring.shortages,
         "sites": ring.sites,
     });
     extend(status, more);

@@ -57,6 +57,9 @@ pub(super) struct Cluster {
     /// What holds up a ring change.
     #[serde(default)]
     waits_for: Vec<String>,
+    /// The members that probably lack room for the rest of a ring change.
+    #[serde(default)]
+    shortages: Vec<String>,
     /// What an operator should know about this node.
     notes: Vec<String>,
 }

@@ -1,0 +1,51 @@
+//! Measures how much more this node can store, for the plans of ring changes.
+
+use std::rc::Rc;
+
+use peerage_core::cluster::ClusterExt;
+use peerage_core::cluster::ring::{Footprint, Room};
+use peerage_core::store::reserve_bytes;
+use peerage_core::wire::GaugesExt;
+use tokio::time::{Duration, sleep};
+
+use super::shared::Shared;
+use super::threads::control::Control;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The active and the spare segment, whose space no compaction frees.
+const OPEN_SEGMENTS: u64 = 2;
+
+/// Tells the control plane whenever the room has changed, forever.
+pub(super) async fn watch(control: Rc<Control>) {
+    let mut told: Option<Room> = None;
+    loop {
+        if let Some(room) = measure(&control.shared)
+            && told.is_none_or(|told| told.differs_from(&room))
+        {
+            told = Some(room);
+            control.update(|cluster| cluster.set_room(room));
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+fn measure(shared: &Shared) -> Option<Room> {
+    let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget);
+    let disk = rustix::fs::statvfs(&shared.config.data_dir).ok()?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
+    let segment = budget.segment_bytes(shared.config.segment_bytes);
+    let live = gauges.figure("storage_live_bytes");
+    let dead = gauges.figure("storage_file_bytes").saturating_sub(live + OPEN_SEGMENTS * segment);
+    let usable = free.saturating_add(dead).saturating_sub(reserve_bytes(segment, total, 0));
+    // By the fullest shard, which is the first to refuse keys.
+    let stores = budget.stores as u64;
+    let memory = stores / 1_000 * shared.health.fill_per_mille();
+    let unless = |full: &str, bytes| if gauges.figure(full) > 0 { 0 } else { bytes };
+    Some(Room {
+        used: Footprint { disk_bytes: live, memory_bytes: memory },
+        free: Footprint {
+            disk_bytes: unless("storage_full", usable),
+            memory_bytes: unless("memory_full", stores.saturating_sub(memory)),
+        },
+    })
+}
