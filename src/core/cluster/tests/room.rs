@@ -8,7 +8,8 @@ use crate::cluster::{ClusterExt, qualified_zone};
 
 /// Gives nodes these MiB of disk space and of memory, used and free.
 fn measure(world: &mut World, nodes: &[usize], used: [u64; 2], free: [u64; 2]) {
-    let [used, free] = [used, free].map(|[disk, memory]| Footprint { disk_bytes: disk << 20, memory_bytes: memory << 20 });
+    let [used, free] = [used, free]
+        .map(|[disk, memory]| Footprint { disk_bytes: disk << 20, memory_bytes: memory << 20 });
     for &node in nodes {
         world.update(node, |cluster| cluster.set_room(Room { used, free }));
     }
@@ -40,7 +41,10 @@ fn a_removal_and_a_higher_factor_are_refused_if_the_data_cannot_fit() {
         let expected = "n1 needs about 100 MiB of disk space and has 90 MiB";
         assert_eq!(warnings(&mut world, &command), expected);
         measure(&mut world, &[1], [300, 60], [200, 15]);
-        assert_eq!(warnings(&mut world, &command), "n1 needs about 20 MiB of memory and has 15 MiB");
+        assert_eq!(
+            warnings(&mut world, &command),
+            "n1 needs about 20 MiB of memory and has 15 MiB"
+        );
         measure(&mut world, &[1], [300, 60], [200, 0]);
         assert_eq!(refused(&mut world, 0, command.clone()), CODE_NO_ROOM);
         measure(&mut world, &[1], [300, 60], [200, 100]);

@@ -5,6 +5,7 @@
 use super::term::Term;
 use crate::api::Fault;
 use crate::causality::NodeId;
+use crate::cluster::LayoutSitesExt;
 use crate::shard::consensus::commands::Room;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;
@@ -64,6 +65,27 @@ impl Term {
         };
         let detail = format!("{name} {problem}{cause}; nothing was applied; retry");
         Fault::Unavailable { needed: byte(env.quorums.majority()), answered: 1, detail }
+    }
+
+    /// Whether `has_applied` is true for a majority of the new replica set in each site, or for all
+    /// but its full members. Those cannot catch up. If they were members before and the set does
+    /// not shrink, whatever a majority of the site had is then on a majority again.
+    pub(super) fn covers_sites_with_room(
+        &self,
+        env: &Env<'_, '_>,
+        has_applied: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let (Some(layout), Some(target)) = (env.cx.view.layout(), env.quorums.target) else {
+            return false;
+        };
+        let is_excused = |node| {
+            let site = layout.site_of(node);
+            let [old, new] = [env.quorums.current, target].map(|set| layout.in_site(set, site));
+            let is_done =
+                |&it: &NodeId| has_applied(it) || old.contains(&it) && self.is_full(env, it);
+            new.len() >= old.len() && new.iter().all(is_done)
+        };
+        env.quorums.covers_target_sites(env.cx.view, |node| has_applied(node) || is_excused(node))
     }
 
     fn has_quorum_with(&self, env: &Env<'_, '_>, suffices: impl Fn(usize) -> bool) -> bool {

@@ -161,7 +161,7 @@ impl Term {
         let is_complete = !self.is_handed_over
             && self.ballot.epoch == env.quorums.joint_epoch()
             && env.quorums.is_target_majority(holds_log)
-            && env.quorums.covers_target_sites(env.cx.view, has_applied);
+            && self.covers_sites_with_room(env, has_applied);
         self.is_handed_over |= is_complete;
         is_complete
     }
