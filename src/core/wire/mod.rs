@@ -10,6 +10,7 @@
 //! ```
 //!
 //! A shell keeps the calls of a connection in a `Pipeline`, which orders those that share keys.
+//! The `Throttle` of its shard decides when they start.
 //!
 //! Invariants: nothing is allocated from a length that was merely declared; no input makes a codec
 //! panic or loop; bytes fed one by one decode as bytes fed at once; what a client did wrong is an
@@ -34,6 +35,7 @@ mod sniff;
 pub mod stats;
 #[cfg(test)]
 mod testing;
+mod throttle;
 mod write;
 
 use core::net::SocketAddr;
@@ -56,12 +58,13 @@ pub use call::{Call, detach, reply_bytes};
 pub use diagnostics::SlowLogSettings;
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
-pub use pipeline::{Pipeline, RequestSlot};
+pub use pipeline::{Admitted, Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Served};
 pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;
 use stats::{Answered, CommandId, RequestCounters};
+pub use throttle::{Demand, Permit, Throttle, ThrottleCounts, Verdict};
 
 /// The protocol side of one client connection.
 #[derive(Debug)]

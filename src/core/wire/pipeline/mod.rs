@@ -10,6 +10,7 @@
 //! a pipeline cannot deadlock. A write that ends with an unknown outcome may still be applied, so
 //! the conflicting calls that are queued behind it are refused instead of being started.
 
+mod admission;
 mod locks;
 mod runs;
 #[cfg(test)]
@@ -19,13 +20,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::call::sharing::Share;
 use super::call::{Call, reply_bytes};
-use super::{ClientsCall, ControlCall};
+use super::{ClientsCall, ControlCall, Demand};
 use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::View;
 use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
+pub use admission::Admitted;
 use locks::{Footprint, LockTable, Mode};
 
 /// The calls of one connection that have not been answered yet.
@@ -51,6 +53,11 @@ pub struct Pipeline {
     partitions: Option<u16>,
     /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
     held_bytes: usize,
+    /// The next request, if it has been told to wait for its turn.
+    throttled: Option<(RequestSlot, Box<Request>, Option<Demand>)>,
+    /// The weight of the requests since the pipeline was last empty.
+    burst_units: u64,
+    last_reply_bytes: usize,
     /// See [`Pipeline::set_now`].
     now: Mono,
 }
@@ -99,6 +106,9 @@ impl Pipeline {
             unlocked: None,
             partitions: None,
             held_bytes: 0,
+            throttled: None,
+            burst_units: 0,
+            last_reply_bytes: 0,
             now: Mono(0),
         }
     }
@@ -112,6 +122,9 @@ impl Pipeline {
     /// Appends a call that was decoded from `decoded_bytes` bytes, at a node with this `view`.
     pub fn push(&mut self, call: Call, decoded_bytes: usize, view: &View) {
         let number = self.next_number();
+        if self.calls.is_empty() {
+            self.burst_units = 0;
+        }
         let (mut entry, layout) = (Entry::new(call), view.layout.as_deref());
         if let Some(layout) = layout {
             entry.call.refuse_oversized(layout);
@@ -174,11 +187,18 @@ impl Pipeline {
 
     /// The next request that may be submitted, the oldest call's first. Ask again after each reply.
     pub fn next_request(&mut self) -> Option<(RequestSlot, Box<Request>)> {
+        let throttled = self.throttled.take().map(|(slot, request, _)| (slot, request));
+        let (slot, request) = throttled.or_else(|| self.next_runnable(u64::MAX))?;
+        let now = self.now;
+        self.entry(slot.call).call.timeline.on_request(now);
+        Some((slot, request))
+    }
+
+    /// The request of the oldest runnable call, or of its run with at most so many scripts.
+    fn next_runnable(&mut self, scripts_max: u64) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
-        let (now, entry) = (self.now, self.entry(number));
-        entry.call.timeline.on_request(now);
-        if entry.share.is_some()
-            && let Some(request) = self.start_run(number)
+        if self.entry(number).share.is_some()
+            && let Some(request) = self.start_run(number, scripts_max)
         {
             self.runnable.pop_front();
             return Some((RequestSlot { call: number, slot: 0 }, request));
@@ -212,6 +232,7 @@ impl Pipeline {
         entry.held_bytes += kept_bytes;
         let (has_ended, has_request) = (entry.call.is_ready(), entry.call.has_request());
         self.held_bytes += kept_bytes;
+        self.last_reply_bytes = bytes;
         if has_ended {
             self.end(number);
         } else if has_request && !had_request {
@@ -266,12 +287,13 @@ impl Pipeline {
 
     /// Whether [`Pipeline::next_request`] has a request.
     pub fn has_request(&self) -> bool {
-        !self.runnable.is_empty()
+        !self.runnable.is_empty() || self.throttled.is_some()
     }
 
-    /// Whether the next request belongs to the oldest call.
+    /// Whether the oldest call has a request to submit.
     pub fn oldest_has_request(&self) -> bool {
         self.runnable.front() == Some(&self.first)
+            || self.throttled.as_ref().is_some_and(|(slot, ..)| slot.call == self.first)
     }
 
     /// Calls that have not been answered.

@@ -4,6 +4,10 @@
 //! which has applied nothing, they go on as if the run had never been tried, and each meets its own
 //! limits and gets its own error.
 //!
+//! The calls of a run start together, and the time that they waited before does not count. A run
+//! has no more scripts than the throttle has seen to finish quickly, so they do not use up each
+//! other's time.
+//!
 //! If the outcome of a run is unknown, so is that of every write in it, under one request id.
 //!
 //! A run may contain:
@@ -39,9 +43,9 @@ pub(super) type Run = Vec<(u64, Role)>;
 
 impl Pipeline {
     /// The request of the run that begins with a runnable call. `None` if it must run alone.
-    pub(super) fn start_run(&mut self, first: u64) -> Option<Box<Request>> {
+    pub(super) fn start_run(&mut self, first: u64, scripts_max: u64) -> Option<Box<Request>> {
         let share = self.entry(first).share?;
-        let mut run = self.chain_from(first, share);
+        let mut run = self.chain_from(first, share, scripts_max);
         run.truncate(self.first_to_stay_plain(&run).unwrap_or(run.len()));
         if run.len() < 2 {
             self.entry(first).share = None;
@@ -63,9 +67,9 @@ impl Pipeline {
     }
 
     /// A call and those that wait only for it and for each other, as far as they fit into a run.
-    fn chain_from(&self, first: u64, terms: Share) -> Run {
+    fn chain_from(&self, first: u64, terms: Share, scripts_max: u64) -> Run {
         let (mut chain, mut run, mut next) = (Chain::default(), Run::new(), Some(first));
-        let (mut commands, mut bytes) = (0, 0);
+        let (mut commands, mut bytes, mut scripts) = (0, 0, 0);
         while let Some(number) = next {
             let entry = self.peek(number);
             if let (Some(share), Some(footprint)) = (entry.share, &entry.footprint)
@@ -77,7 +81,8 @@ impl Pipeline {
             {
                 commands += entry.call.transaction().map_or(1, |it| it.statements.len());
                 bytes += entry.call.requests().iter().map(|it| it.op.bytes()).sum::<usize>();
-                if commands > terms.commands_max || bytes > RUN_BYTES_MAX {
+                scripts += u64::from(share.role == Role::Script);
+                if commands > terms.commands_max || scripts > scripts_max || bytes > RUN_BYTES_MAX {
                     break;
                 }
                 run.push((number, share.role));
@@ -169,7 +174,7 @@ impl Pipeline {
         }
     }
 
-    fn peek(&self, number: u64) -> &Entry {
+    pub(super) fn peek(&self, number: u64) -> &Entry {
         let index = usize::try_from(number - self.first).ok();
         index.and_then(|index| self.calls.get(index)).expect("a call with locks has not ended")
     }

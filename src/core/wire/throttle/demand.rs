@@ -1,0 +1,143 @@
+//! What a request asks of the throttle: its class, its weight and its route.
+//!
+//! A unit is one small command. Weights need only be rough, because the windows adapt.
+
+use crate::api::transaction::Notice;
+use crate::api::{Command, Consistency, Op, Request};
+use crate::cluster::View;
+use crate::hash::{Key, PartitionId};
+use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
+
+/// So many bytes of a request or its reply weigh one unit.
+const UNIT_BYTES: usize = 4 * 1024;
+/// So many keys or commands of one request weigh one unit, because they share their messages.
+const UNIT_PARTS: usize = 4;
+
+/// The work that a request would add.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    pub(super) class: Class,
+    pub(super) kind: Kind,
+    pub(super) route: Route,
+    pub(super) wait_ms_max: u32,
+    units: u32,
+    bytes: u32,
+}
+
+/// Requests of similar cost and latency. Each class has its own window, so a slow disk holds up no
+/// read, and a window that has grown on cheap commands is not filled with expensive ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    Read,
+    Write,
+    /// What usually goes through a consensus log.
+    Log,
+    Script,
+    Publish,
+    /// Scans, counts and searches.
+    Scan,
+}
+
+/// How much a sender has started since it last had all its answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Light,
+    Heavy,
+}
+
+/// Requests with the same route wait for the same replicas.
+pub(super) type Route = (Option<PartitionId>, Consistency);
+
+impl Class {
+    pub(super) const ALL: [Self; 6] =
+        [Self::Read, Self::Write, Self::Log, Self::Script, Self::Publish, Self::Scan];
+}
+
+impl Kind {
+    /// In the order in which they are served.
+    pub(super) const ALL: [Self; 2] = [Self::Light, Self::Heavy];
+}
+
+impl Demand {
+    /// The demand of a sender's only request. There is none for administration, nor for a request
+    /// that waits on purpose.
+    pub fn of(request: &Request, view: &View) -> Option<Self> {
+        Self::following(request, view, 0, 0)
+    }
+
+    /// The same for a sender that has started `earlier_units` since it last had all its answers,
+    /// and whose last reply had `reply_bytes`.
+    pub(in crate::wire) fn following(
+        request: &Request,
+        view: &View,
+        earlier_units: u64,
+        reply_bytes: usize,
+    ) -> Option<Self> {
+        let (class, key, extra_units) = classify(&request.op)?;
+        let bytes = request.op.bytes();
+        let moved_bytes = if class == Class::Read { bytes + reply_bytes } else { bytes };
+        let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let units = narrow(1 + extra_units + moved_bytes / UNIT_BYTES);
+        let is_light = earlier_units + u64::from(units) <= LIGHT_COMMANDS_MAX;
+        let placed = key.zip(view.layout.as_deref());
+        let partition = placed.map(|(key, layout)| key.token.partition(layout.partitions));
+        let chosen_ms = if request.is_timeout_chosen { request.left_ms } else { 0 };
+        Some(Self {
+            class,
+            kind: if is_light { Kind::Light } else { Kind::Heavy },
+            route: (partition, request.level),
+            wait_ms_max: if chosen_ms > 0 { chosen_ms } else { START_WAIT_MS_MAX },
+            units,
+            bytes: narrow(bytes),
+        })
+    }
+
+    pub(in crate::wire) fn units(&self) -> u64 {
+        self.units.into()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.into()
+    }
+
+    pub(super) fn adds_to_congestion(&self) -> bool {
+        self.kind == Kind::Heavy && !matches!(self.class, Class::Read | Class::Scan)
+    }
+}
+
+/// The class of an operation, its first key, and the units for its further keys or commands.
+fn classify(op: &Op) -> Option<(Class, Option<&Key>, usize)> {
+    Some(match op {
+        Op::Get { key } => (Class::Read, Some(key), 0),
+        Op::Put { key, .. } => (Class::Write, Some(key), 0),
+        Op::Delete { key, .. } | Op::Expire { key, .. } => (Class::Log, Some(key), 0),
+        // Its keys may all lie in different partitions, and then share nothing.
+        Op::Batch { items, .. } => {
+            (Class::Write, items.first().map(|item| &item.key), items.len().saturating_sub(1))
+        }
+        Op::Conditional(command) => return classify_command(command),
+        Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } | Op::Search(_) => {
+            (Class::Scan, None, 0)
+        }
+        Op::Explain { .. } | Op::Verify { .. } | Op::Outcome { .. } | Op::Define(_) => return None,
+    })
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "a new command is safe if it is throttled")]
+fn classify_command(command: &Command) -> Option<(Class, Option<&Key>, usize)> {
+    match command {
+        Command::Changes(_) | Command::Snapshot(_) => None,
+        Command::Transaction(it) if it.wait.is_some() => None,
+        Command::Transaction(it) if it.has_script => {
+            Some((Class::Script, it.keys.first(), it.statements.len().saturating_sub(1)))
+        }
+        Command::Transaction(it) => {
+            Some((Class::Log, it.keys.first(), it.statements.len().max(it.keys.len()) / UNIT_PARTS))
+        }
+        Command::Broadcast(it) => {
+            let is_publish = matches!(it.notices.first(), Some(Notice::Publish { .. }));
+            is_publish.then_some((Class::Publish, None, 0))
+        }
+        _ => Some((Class::Log, command.keys().next(), command.keys().count() / UNIT_PARTS)),
+    }
+}

@@ -1,0 +1,256 @@
+//! The requests of one class that are in flight, and the senders that wait to add to them.
+//!
+//! A request starts if the window is not full yet, so one of any size can. Light and heavy senders
+//! may each use a quarter of the window whatever the other kind holds.
+//!
+//! A request that takes several times the target latency is *stuck*, as behind a dead peer. Stuck
+//! requests count fully against further ones of their routes, but take at most half of the window
+//! from the others. Once they time out, those that would wait behind them are refused.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::Waiter;
+use super::demand::{Class, Demand, Kind, Route};
+use super::window::{Sample, Window};
+use crate::api::{Fault, Reply};
+use crate::limits::STARTED_BYTES_MAX;
+use crate::time::{Mono, Now};
+
+/// A request is stuck after this many times the target latency, within the next two bounds.
+const STUCK_TARGETS: u64 = 8;
+const STUCK_US_MIN: u64 = 200_000;
+const STUCK_US_MAX: u64 = 1_000_000;
+/// How long a timeout is taken as a sign of more, in milliseconds.
+const OUTAGE_MS: u64 = 2_500;
+/// A window that has been empty for this many milliseconds starts afresh.
+const IDLE_MS: u64 = 2_000;
+
+#[derive(Debug)]
+pub(super) struct Lane {
+    class: Class,
+    window: Window,
+    light: Senders,
+    heavy: Senders,
+    /// The requests that are not stuck, the oldest first; `None` = answered.
+    started: VecDeque<Option<Started>>,
+    /// The number of the first of `started`.
+    first: u32,
+    /// The number of the next request.
+    next: u32,
+    stuck: BTreeMap<u32, Started>,
+    /// How many of those each route has.
+    stuck_routes: BTreeMap<Route, usize>,
+    /// When the window starts afresh, unless another reply comes.
+    idle_at: Option<Mono>,
+    last_success: Mono,
+    /// When the last request that timed out had started, and when it ended.
+    last_timeout: Option<(Mono, Mono)>,
+}
+
+/// The senders of one kind.
+#[derive(Debug, Default)]
+struct Senders {
+    queue: VecDeque<Waiter>,
+    moving: Load,
+    stuck: Load,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    units: u64,
+    bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Started {
+    demand: Demand,
+    at: Mono,
+    /// The units in flight, with its own.
+    load: u64,
+}
+
+impl Lane {
+    pub(super) fn new(class: Class) -> Self {
+        Self {
+            class,
+            window: Window::new(class),
+            light: Senders::default(),
+            heavy: Senders::default(),
+            started: VecDeque::new(),
+            first: 0,
+            next: 0,
+            stuck: BTreeMap::new(),
+            stuck_routes: BTreeMap::new(),
+            idle_at: None,
+            last_success: Mono(0),
+            last_timeout: None,
+        }
+    }
+
+    pub(super) fn limit(&self, now: Mono) -> u64 {
+        self.window.limit(now)
+    }
+
+    pub(super) fn queue(&mut self, kind: Kind) -> &mut VecDeque<Waiter> {
+        &mut self.senders(kind).queue
+    }
+
+    /// Whether a new sender of this kind would pass one that is to be served first.
+    pub(super) fn has_waiter_before(&self, kind: Kind) -> bool {
+        !self.light.queue.is_empty() || kind == Kind::Heavy && !self.heavy.queue.is_empty()
+    }
+
+    pub(super) fn has_room_for(&self, demand: &Demand, now: Mono) -> bool {
+        self.has_room(demand.kind, self.stuck_routes.contains_key(&demand.route), now)
+    }
+
+    pub(super) fn has_room(&self, kind: Kind, is_route_stuck: bool, now: Mono) -> bool {
+        let limit = self.limit(now);
+        let own = if kind == Kind::Light { &self.light } else { &self.heavy };
+        let stuck = self.light.stuck.plus(self.heavy.stuck);
+        let (stuck, own) = if is_route_stuck {
+            (stuck, own.moving.plus(own.stuck))
+        } else {
+            let bytes = stuck.bytes.min(STARTED_BYTES_MAX / 2);
+            (Load { units: stuck.units.min(limit / 2), bytes }, own.moving)
+        };
+        self.moving().plus(stuck).is_below(limit, STARTED_BYTES_MAX)
+            || own.is_below((limit / 4).max(self.window.quiet_units()), STARTED_BYTES_MAX / 4)
+    }
+
+    /// Whether a request would only wait for others to time out, and then time out itself.
+    pub(super) fn is_hopeless(&self, demand: &Demand, now: Mono) -> bool {
+        self.last_timeout.is_some_and(|(started, ended)| {
+            let is_all_stuck = self.last_success <= started && !self.stuck.is_empty();
+            now < ended.plus_ms(OUTAGE_MS)
+                && (is_all_stuck || self.stuck_routes.contains_key(&demand.route))
+                && !self.has_room_for(demand, now)
+        })
+    }
+
+    /// Returns the number of the request.
+    pub(super) fn start(&mut self, demand: Demand, now: Mono) -> u32 {
+        if self.idle_at.take().is_some_and(|at| now >= at) {
+            self.window = Window::new(self.class);
+        }
+        self.senders(demand.kind).moving.add(&demand);
+        self.started.push_back(Some(Started { demand, at: now, load: self.moving().units }));
+        let number = self.next;
+        self.next = number.wrapping_add(1);
+        number
+    }
+
+    pub(super) fn finish(&mut self, number: u32, now: Mono, reply: &Reply) {
+        let load_before = self.moving().units;
+        let Started { demand, at, load } = self.remove(number);
+        if self.started.is_empty() && self.stuck.is_empty() {
+            self.idle_at = Some(now.plus_ms(IDLE_MS));
+        }
+        let mut latency_us = now.0.saturating_sub(at.0);
+        let is_success = !matches!(reply, Reply::Fault(_));
+        if is_success {
+            self.last_success = now;
+        } else if latency_us <= self.window.target_us() {
+            // A quick refusal says nothing about the time that work takes.
+            return self.set_aside_stuck(now);
+        } else if latency_us >= STUCK_US_MIN && is_timeout(reply) {
+            self.last_timeout = Some((at, now));
+            latency_us = latency_us.min(self.stuck_us());
+        }
+        let sample = Sample { started: at, latency_us, units: demand.units(), load, is_success };
+        if self.window.record(sample, load_before) {
+            self.set_aside_stuck(now);
+        }
+    }
+
+    /// Finds stuck requests, and moves the senders that should not wait any longer to `shed`.
+    pub(super) fn review(&mut self, now: Now, shed: &mut VecDeque<Waiter>) {
+        if !self.has_waiter_before(Kind::Heavy) {
+            return;
+        }
+        self.set_aside_stuck(now.mono);
+        self.window.probe_if_due(now);
+        for kind in Kind::ALL {
+            let mut queue = std::mem::take(self.queue(kind));
+            queue.retain(|it| {
+                let is_shed = it.is_expired(now.mono) || self.is_hopeless(&it.demand, now.mono);
+                if is_shed {
+                    shed.push_back(*it);
+                }
+                !is_shed
+            });
+            *self.queue(kind) = queue;
+        }
+    }
+
+    fn senders(&mut self, kind: Kind) -> &mut Senders {
+        if kind == Kind::Light { &mut self.light } else { &mut self.heavy }
+    }
+
+    fn moving(&self) -> Load {
+        self.light.moving.plus(self.heavy.moving)
+    }
+
+    fn stuck_us(&self) -> u64 {
+        (STUCK_TARGETS * self.window.target_us()).clamp(STUCK_US_MIN, STUCK_US_MAX)
+    }
+
+    fn remove(&mut self, number: u32) -> Started {
+        let index = usize::try_from(number.wrapping_sub(self.first)).unwrap_or(usize::MAX);
+        if let Some(request) = self.started.get_mut(index).and_then(Option::take) {
+            self.senders(request.demand.kind).moving.subtract(&request.demand);
+            while self.started.pop_front_if(|it| it.is_none()).is_some() {
+                self.first = self.first.wrapping_add(1);
+            }
+            return request;
+        }
+        let request = self.stuck.remove(&number).expect("a permit is returned once");
+        self.senders(request.demand.kind).stuck.subtract(&request.demand);
+        let route = request.demand.route;
+        let count = self.stuck_routes.get_mut(&route).expect("a stuck request is counted");
+        *count -= 1;
+        if *count == 0 {
+            self.stuck_routes.remove(&route);
+        }
+        request
+    }
+
+    fn set_aside_stuck(&mut self, now: Mono) {
+        while let Some(&Some(request)) = self.started.front()
+            && now.0.saturating_sub(request.at.0) >= self.stuck_us()
+        {
+            let number = self.first;
+            self.remove(number);
+            self.stuck.insert(number, request);
+            self.senders(request.demand.kind).stuck.add(&request.demand);
+            *self.stuck_routes.entry(request.demand.route).or_default() += 1;
+        }
+    }
+}
+
+impl Load {
+    fn add(&mut self, demand: &Demand) {
+        self.units += demand.units();
+        self.bytes += demand.bytes();
+    }
+
+    fn subtract(&mut self, demand: &Demand) {
+        self.units -= demand.units();
+        self.bytes -= demand.bytes();
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { units: self.units + other.units, bytes: self.bytes + other.bytes }
+    }
+
+    fn is_below(self, units: u64, bytes: u64) -> bool {
+        self.units < units && self.bytes < bytes
+    }
+}
+
+fn is_timeout(reply: &Reply) -> bool {
+    matches!(
+        reply,
+        Reply::Fault(Fault::TimedOut | Fault::Unavailable { .. } | Fault::OutcomeUnknown { .. })
+    )
+}
