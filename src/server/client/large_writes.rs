@@ -21,7 +21,7 @@ use crate::threads::shard::Shell;
 
 /// A write in flight counts as this many times its size: the request, and its copies for the log
 /// and the replicas, which live shorter.
-const COPIES: usize = 2;
+pub(super) const COPIES: usize = 2;
 /// The line counts as moving for this long after a large write completed, in milliseconds.
 const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSURE_STALL_MS;
 /// A request with the right of way counts as moving each time so many of its bytes have arrived.

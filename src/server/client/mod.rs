@@ -4,7 +4,7 @@
 //! connection are in flight at the shard. Once [`CONNECTION_REPLY_BYTES_MAX`] reply bytes are
 //! unread by the client, the node stops reading from it, unless the client has stopped reading
 //! altogether (see [`Reader`]). An idle client, or one that has sent part of a request, holds no
-//! buffer beyond those bytes.
+//! buffer beyond those bytes. A connection whose next request waits for the throttle is not read.
 
 pub(super) mod admission;
 mod buffer;
@@ -18,6 +18,7 @@ mod subscribers;
 pub(super) mod survey;
 #[cfg(test)]
 mod tests;
+mod throttling;
 pub(super) mod timeouts;
 mod transport;
 
@@ -37,17 +38,20 @@ use peerage_core::shard::Direct;
 use peerage_core::time::Mono;
 use peerage_core::wire::stats::RequestCounters;
 use peerage_core::wire::{
-    self, ClientInfo, ClientsCall, ControlCall, Facts, Pipeline, RequestSlot,
+    self, Admitted, ClientInfo, ClientsCall, ControlCall, Facts, Permit, Pipeline, RequestSlot,
+    Throttle,
 };
 
 use buffer::Buffer;
-use large_writes::InFlight;
+use large_writes::{COPIES, InFlight};
 use timeouts::Activity;
 
 /// The in-flight requests that a connection is always allowed, however large its replies.
 const REQUESTS_MIN: usize = 8;
 /// The in-flight limit for a new connection, whose reply size is not known yet.
 const REQUESTS_FIRST: usize = 32;
+/// The memory of a pending call besides its keys and values, in bytes.
+const CALL_BYTES: usize = 512;
 /// Encoding pauses while this many reply bytes wait for the socket. Large values are not copied
 /// until then, so a client that requests many and reads none does not slow down others.
 const ENCODED_BYTES: usize = 64 * 1024;
@@ -63,8 +67,8 @@ pub(crate) struct Client {
     incoming: Buffer,
     outgoing: Buffer,
     pipeline: Pipeline,
-    /// In-flight requests: the call and slot of each; `None` = already answered.
-    requests: VecDeque<Option<RequestSlot>>,
+    /// In-flight requests: the call, slot and permit of each; `None` = already answered.
+    requests: VecDeque<Option<(RequestSlot, Permit)>>,
     /// The number of the first of `requests`. Numbering continues across connections that reuse a
     /// slab slot, so a late reply for the previous connection matches nothing.
     first_request: u32,
@@ -101,6 +105,8 @@ enum Stall {
     Unread,
     /// The shard's inbox is full.
     Inbox,
+    /// The shard has enough work in flight; the connection waits for its turn.
+    Throttle,
     /// The node-wide memory for replies is short.
     Memory,
 }
@@ -358,17 +364,44 @@ impl Client {
             _ if matches!(self.reader, Reader::Stuck | Reader::Overflowed) => 1,
             // No amount of input helps until the client reads its replies.
             Some(Stall::Unread) => usize::MAX,
-            Some(Stall::Requests | Stall::Inbox | Stall::Memory) | None => {
+            Some(Stall::Requests | Stall::Inbox | Stall::Throttle | Stall::Memory) | None => {
                 self.codec.awaited_bytes(&self.incoming)
             }
         }
     }
 
-    /// The memory held in bytes: partial and large requests, unread and expected replies.
+    /// The memory held in bytes: partial, waiting and large requests, unread and expected replies.
     pub(crate) fn kept_bytes(&self) -> usize {
         let expected = self.requests.len() * self.known_reply_bytes + self.large.kept_bytes();
         let buffered = self.incoming.kept_bytes() + self.outgoing.kept_bytes();
-        buffered + self.pipeline.held_bytes() + self.codec.queued_bytes() + expected
+        buffered
+            + self.pending_bytes()
+            + self.pipeline.held_bytes()
+            + self.codec.queued_bytes()
+            + expected
+    }
+
+    /// The memory of a long queue of calls, and of a request that waits for its turn, in bytes.
+    fn pending_bytes(&self) -> usize {
+        let calls = self.pipeline.len().saturating_sub(REQUESTS_MIN);
+        calls * CALL_BYTES + COPIES * self.pipeline.throttled_bytes()
+    }
+
+    /// Whether it waits for its turn to start a request.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.stall == Some(Stall::Throttle)
+    }
+
+    /// The permit of a request in flight.
+    pub(crate) fn permit(&self, number: u32) -> Option<Permit> {
+        let index = usize::try_from(number.wrapping_sub(self.first_request)).ok()?;
+        self.requests.get(index)?.map(|(_, permit)| permit)
+    }
+
+    /// The numbers and permits of all requests in flight.
+    pub(crate) fn permits(&self) -> impl Iterator<Item = (u32, Permit)> {
+        let numbers = (0..).map(|index| self.first_request.wrapping_add(index));
+        numbers.zip(&self.requests).filter_map(|(number, request)| Some((number, (*request)?.1)))
     }
 
     /// Whether only more input can free its memory: a request is partial, and nothing else is held.
@@ -380,7 +413,7 @@ impl Client {
     /// previous connection, and is dropped.
     pub(crate) fn on_reply(&mut self, number: u32, reply: impl Into<Box<Reply>>) {
         let index = usize::try_from(number.wrapping_sub(self.first_request)).unwrap_or(usize::MAX);
-        let Some(request) = self.requests.get_mut(index).and_then(Option::take) else {
+        let Some((request, _)) = self.requests.get_mut(index).and_then(Option::take) else {
             return;
         };
         self.large.remove(number);
@@ -449,7 +482,7 @@ impl Client {
     /// which its shard should not hold back any longer.
     pub(crate) fn stop_waiting(&mut self, with_error: bool) -> Option<u32> {
         // A blocking command runs alone, so its request is the first.
-        let request = (*self.requests.front()?)?;
+        let (request, _) = (*self.requests.front()?)?;
         self.pipeline.stop_waiting(request, with_error).then_some(self.first_request)
     }
 
@@ -470,24 +503,28 @@ impl Client {
         self.direct_reads += served.reads;
         let number = served.writes.map(|call| {
             let number = self.next_request();
-            self.requests.push_back(Some(self.pipeline.push_applied(call)));
+            self.requests.push_back(Some((self.pipeline.push_applied(call), Permit::NONE)));
             number
         });
         (served.reads > 0, number)
     }
 
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
-    /// their requests to `submit`, which returns whether it has room for more.
+    /// their requests to `submit`, which returns whether it has room for more. The throttle knows
+    /// the connection as `sender`.
     pub(crate) fn advance(
         &mut self,
-        now: Mono,
         facts: &Facts<'_>,
+        (throttle, sender): (&mut Throttle, u64),
         mut submit: impl FnMut(u32, Box<Request>) -> bool,
     ) {
         self.codec.use_view(facts.view);
+        let now = facts.now.mono;
+        self.pipeline.set_now(now);
         loop {
             self.encode(facts);
-            self.stall = self.submit_requests(&mut submit).or_else(|| self.bound());
+            let stall = self.submit_requests(facts, (throttle, sender), &mut submit);
+            self.stall = stall.or_else(|| self.bound());
             // A call just refused for lack of memory is answered at once.
             if self.memory == Memory::Gone && self.can_encode() {
                 continue;
@@ -509,7 +546,7 @@ impl Client {
             return true;
         }
         match self.stall {
-            None | Some(Stall::Requests) => false,
+            None | Some(Stall::Requests | Stall::Throttle) => false,
             // A connection with a request in flight or unsent output is resumed by that instead.
             Some(Stall::Memory) => {
                 self.memory != Memory::Gone && self.requests.is_empty() && self.outgoing.is_empty()
@@ -573,7 +610,9 @@ impl Client {
 
     /// The limit that prevents decoding another call, if any.
     fn bound(&self) -> Option<Stall> {
-        if self.pipeline.len() >= CONNECTION_REQUESTS_MAX || self.codec.is_paused() {
+        let is_ample = self.memory == Memory::Ample;
+        let calls_max = if is_ample { CONNECTION_REQUESTS_MAX } else { REQUESTS_MIN };
+        if self.pipeline.len() >= calls_max || self.codec.is_paused() {
             Some(Stall::Requests)
         } else if self.output_bytes() + self.pipeline.held_bytes() >= self.unread_bytes_max() {
             Some(Stall::Unread)
@@ -636,13 +675,16 @@ impl Client {
     /// Whether waiting for memory could deadlock, because the connection itself holds memory until
     /// its oldest call finishes. That call's remaining requests are refused instead.
     fn would_deadlock(&self) -> bool {
+        let input_bytes = self.incoming.kept_bytes() + self.pending_bytes();
         self.pipeline.oldest_has_request()
-            && (self.pipeline.held_bytes() > 0 || self.incoming.kept_bytes() > PRESSURE_READ_BYTES)
+            && (self.pipeline.held_bytes() > 0 || input_bytes > PRESSURE_READ_BYTES)
     }
 
     /// Submits the requests that the pipeline allows. Returns the limit that stopped it, if any.
     fn submit_requests(
         &mut self,
+        facts: &Facts<'_>,
+        (throttle, sender): (&mut Throttle, u64),
         submit: &mut impl FnMut(u32, Box<Request>) -> bool,
     ) -> Option<Stall> {
         while self.pipeline.has_request() {
@@ -662,13 +704,19 @@ impl Client {
             if is_held_back {
                 return Some(Stall::Memory);
             }
-            let (slot, request) = self.pipeline.next_request()?;
             if gives_up {
+                let (slot, _) = self.pipeline.next_request()?;
                 self.pipeline.on_reply(slot, Box::new(out_of_memory()));
                 continue;
             }
+            let next = self.pipeline.next_admitted(throttle, sender, facts.now.mono, facts.view)?;
+            let (slot, request, permit) = match next {
+                Admitted::Start(slot, request, permit) => (slot, request, permit),
+                Admitted::Wait => return Some(Stall::Throttle),
+                Admitted::Refused => continue,
+            };
             let number = self.next_request();
-            self.requests.push_back(Some(slot));
+            self.requests.push_back(Some((slot, permit)));
             self.large.add(number, &request);
             if !submit(number, request) {
                 return Some(Stall::Inbox);

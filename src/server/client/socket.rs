@@ -145,16 +145,22 @@ impl Shell {
 
     pub(crate) fn reply(
         &self,
-        Source { slot, number, .. }: Source,
+        now: Mono,
+        source: Source,
         reply: Box<Reply>,
         touched: &mut Vec<u32>,
     ) {
+        let Source { slot, number, .. } = source;
+        let socket = self.socket(slot);
+        let held = socket.as_ref().and_then(|socket| socket.client.borrow().permit(number));
+        self.return_permit(now, source, held, &reply);
         if slot == LOCAL_SLOT {
             return self.local.borrow_mut().answer(number, reply);
         }
-        let Some(socket) = self.socket(slot) else { return };
+        let Some(socket) = socket else { return };
         let bytes = wire::reply_bytes(&reply);
         let mut client = socket.client.borrow_mut();
+        client.pipeline.set_now(now);
         let large_bytes = client.large.kept_bytes();
         // The expected reply size is already counted.
         let more = bytes.saturating_sub(client.expected_bytes());
@@ -306,7 +312,10 @@ impl Shell {
         self.serve_directly(&mut client, slot, &facts);
         for round in 1.. {
             let submit = |number, request| self.submit(now.mono, (socket, slot), number, request);
-            client.advance(now.mono, &facts, submit);
+            client.advance(&facts, (&mut self.throttle.borrow_mut(), slot.into()), submit);
+            if client.is_throttled() {
+                self.request_turn();
+            }
             if client.partial_bytes() > shared.memory.budget.clients {
                 client.refuse_oversized(shared.memory.budget.clients);
             }
@@ -427,6 +436,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.record_subscriptions(slot, vec![Change::Leave]);
     shell.release_client_memory(&socket);
     shell.end_priority(slot);
+    shell.leave_throttle(slot, &socket.client.borrow());
     shell.slots.borrow_mut().leave(slot, next_request);
     shell.release_permit(socket.permit);
 }

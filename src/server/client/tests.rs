@@ -18,6 +18,8 @@ struct Harness {
     view: View,
     write_seq: AtomicU64,
     room: usize,
+    /// Without one, a request that is throttled gets its turn at once.
+    throttle: Option<Throttle>,
     asked: Vec<(u32, Op)>,
 }
 
@@ -35,7 +37,15 @@ impl Harness {
         let config = Config::default();
         let client = Client::new(config.value_bytes_max, None, first_request);
         let write_seq = AtomicU64::new(0);
-        Self { client, config, view, write_seq, room: usize::MAX, asked: Vec::new() }
+        Self {
+            client,
+            config,
+            view,
+            write_seq,
+            room: usize::MAX,
+            throttle: None,
+            asked: Vec::new(),
+        }
     }
 
     fn advance(&mut self) {
@@ -56,10 +66,17 @@ impl Harness {
             gauges: &wire::Gauges::default(),
         };
         let (asked, room) = (&mut self.asked, self.room);
-        self.client.advance(Mono(0), &facts, |number, request| {
-            asked.push((number, request.op));
-            asked.len() < room
-        });
+        loop {
+            let mut empty = Throttle::default();
+            let throttle = self.throttle.as_mut().unwrap_or(&mut empty);
+            self.client.advance(&facts, (throttle, 0), |number, request| {
+                asked.push((number, request.op));
+                asked.len() < room
+            });
+            if self.throttle.is_some() || !self.client.is_throttled() {
+                break;
+            }
+        }
     }
 
     fn say(&mut self, text: &str) {
@@ -140,6 +157,38 @@ fn a_connection_has_a_bounded_number_of_requests_and_calls() {
     assert!(!harness.client.interest().read);
     // Only a reply resumes it; retrying at once would spin forever.
     assert!(!harness.client.can_resume());
+}
+
+#[test]
+fn a_throttled_connection_is_not_read_and_its_request_is_counted() {
+    let mut harness = Harness::new(0);
+    harness.throttle = Some(Throttle::default());
+    let set = |key| {
+        format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n$1000000\r\n{}\r\n", "v".repeat(1_000_000))
+    };
+    harness.say(&set('a'));
+    let kept_bytes = harness.client.kept_bytes();
+    harness.say(&set('b'));
+    assert_eq!(harness.asked.len(), 1);
+    assert!(!harness.client.interest().read && !harness.client.can_resume());
+    assert!(harness.client.kept_bytes() >= kept_bytes + 1_000_000);
+
+    let throttle = harness.throttle.as_mut().unwrap();
+    throttle.finish(harness.client.permit(0).unwrap(), Mono(0), &value(0));
+    assert_eq!(throttle.next_turn(Now::default()), Some(0));
+    harness.advance();
+    assert_eq!((harness.asked.len(), harness.client.interest().read), (2, true));
+}
+
+#[test]
+fn calls_that_wait_for_each_other_are_counted_and_few_under_pressure() {
+    for (is_under_pressure, calls) in [(false, CONNECTION_REQUESTS_MAX), (true, REQUESTS_MIN)] {
+        let mut harness = Harness::new(0);
+        harness.client.set_pressure(is_under_pressure, false);
+        harness.say(&"INCR a\r\n".repeat(2 * CONNECTION_REQUESTS_MAX));
+        assert_eq!(harness.client.pipeline.len(), calls);
+        assert!(harness.client.kept_bytes() > calls * CALL_BYTES);
+    }
 }
 
 #[test]

@@ -27,7 +27,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use peerage_core::cluster::ring::Status;
 use peerage_core::cluster::{LayoutSitesExt, SITE_DEFAULT, View};
@@ -60,6 +61,7 @@ pub(crate) fn scrape(shared: &Shared, ring: Option<&Status>, http: u64) -> Strin
     let mut out = Exposition::default();
     process(&mut out, shared);
     requests(&mut out, shared);
+    admission(&mut out, shared);
     connections(&mut out, shared, http);
     tls(&mut out, shared);
     memory(&mut out, shared);
@@ -105,6 +107,23 @@ fn requests(out: &mut Exposition, shared: &Shared) {
     out.family(Counter, "peerage_faults_total", "Well-formed requests that failed.", faults);
     let detours = shared.stats.metrics.detours.count();
     out.counter("peerage_forwarded_requests_total", "Requests for keys held elsewhere.", detours);
+}
+
+fn admission(out: &mut Exposition, shared: &Shared) {
+    let sum = |of: fn(&ShardMetrics) -> &AtomicU64| {
+        shared.stats.shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum::<u64>()
+    };
+    let help = "Requests that were admitted and are not answered yet.";
+    out.gauge("peerage_admission_in_flight", help, sum(|shard| &shard.throttle_in_flight));
+    let help = "Clients that wait to start a request.";
+    out.gauge("peerage_admission_waiting", help, sum(|shard| &shard.throttle_waiting));
+    let help = "Times that a client has waited to start a request.";
+    out.counter("peerage_admission_waits_total", help, sum(|shard| &shard.throttle_waits));
+    let waited = Duration::from_micros(sum(|shard| &shard.throttle_waited_us));
+    let waited = [(Labels::new(), Sample::Seconds(waited.as_secs_f64()))];
+    out.family(Counter, "peerage_admission_wait_seconds_total", "Duration of those waits.", waited);
+    let help = "Requests that were refused instead of being started.";
+    out.counter("peerage_admission_refusals_total", help, sum(|shard| &shard.throttle_refusals));
 }
 
 fn connections(out: &mut Exposition, shared: &Shared, http: u64) {

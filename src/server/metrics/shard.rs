@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use peerage_core::api::Reply;
 use peerage_core::turn::Worker;
+use peerage_core::wire::Throttle;
 use peerage_core::wire::stats::Tally;
 
 /// Written only by its shard's thread, and aligned so that no two share a cache line.
@@ -20,6 +21,11 @@ pub(crate) struct ShardMetrics {
     pub(super) corrupt_records: AtomicU64,
     pub(super) sibling_reads: Tally,
     pub(super) sibling_writes: Tally,
+    pub(super) throttle_waiting: AtomicU64,
+    pub(super) throttle_in_flight: AtomicU64,
+    pub(super) throttle_waits: AtomicU64,
+    pub(super) throttle_waited_us: AtomicU64,
+    pub(super) throttle_refusals: AtomicU64,
     /// Failed requests by error code. Only a failure or a scrape takes the lock.
     faults: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -34,6 +40,15 @@ impl ShardMetrics {
         self.content_repairs.store(worker.shard().content_repairs(), Ordering::Relaxed);
         self.hedges.store(counters.hedges, Ordering::Relaxed);
         self.expired.store(counters.expired, Ordering::Relaxed);
+    }
+
+    pub(crate) fn publish_throttle(&self, throttle: &Throttle) {
+        let counts = throttle.counts();
+        self.throttle_waiting.store(throttle.waiting() as u64, Ordering::Relaxed);
+        self.throttle_in_flight.store(throttle.in_flight() as u64, Ordering::Relaxed);
+        self.throttle_waits.store(counts.waits, Ordering::Relaxed);
+        self.throttle_waited_us.store(counts.waited_us, Ordering::Relaxed);
+        self.throttle_refusals.store(counts.refusals, Ordering::Relaxed);
     }
 
     /// Counts what is notable about a reply to a client.

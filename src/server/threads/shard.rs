@@ -7,7 +7,7 @@
 //! call per connection.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::mem;
 use std::pin::pin;
@@ -26,14 +26,14 @@ use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker};
 use peerage_core::wire::stats::RequestCounters;
-use peerage_core::wire::{Facts, GaugesExt};
+use peerage_core::wire::{self, Facts, GaugesExt, Throttle};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
 use super::control::ControlMail;
 use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
 use super::inline_fsync::{Conditions, InlineFsync};
-use super::local::{LOCAL_SLOT, LocalRequests, ReplySender};
+use super::local::{LocalRequests, ReplySender};
 use super::readers::bytes_of;
 use crate::client::Client;
 use crate::client::admission::Permit;
@@ -111,6 +111,9 @@ pub(crate) struct Shell {
     pub(crate) kept: Cell<usize>,
     pub(crate) kept_part: usize,
     pub(crate) line: WaitQueue,
+    pub(crate) throttle: RefCell<Throttle>,
+    /// The permits of started requests that have no connection here, by slot and number.
+    pub(crate) detached_permits: RefCell<BTreeMap<(u32, u32), wire::Permit>>,
     inline_fsync: InlineFsync,
     /// See [`Mail::Stop`].
     stopping: RefCell<Option<mpsc::Sender<()>>>,
@@ -157,6 +160,8 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept: Cell::new(0),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         line: WaitQueue::default(),
+        throttle: RefCell::default(),
+        detached_permits: RefCell::default(),
         inline_fsync: InlineFsync::default(),
         stopping: RefCell::default(),
         local: RefCell::default(),
@@ -264,14 +269,18 @@ impl Shell {
             shared.set_replication(replication);
         }
         self.deliver_messages(&worker.take_deliveries(), &mut self.touched.borrow_mut());
+        // The latency that the throttle measures includes this step.
+        let now = if self.throttle.borrow().in_flight() > 0 { shared.clock.now() } else { now };
         self.deliver(now, turn);
         self.stopping.borrow_mut().take_if(|_| worker.is_ready_to_stop());
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
+        self.give_turns(now);
         if worker.has_work() || self.has_work() {
             return Due::Now;
         }
-        Due::At(worker.deadline().into_iter().chain(self.handoffs.deadline()).min())
+        let deadlines = worker.deadline().into_iter().chain(self.handoffs.deadline());
+        Due::At(deadlines.chain(self.throttle.borrow().deadline()).min())
     }
 
     /// Runs before the turn's replies leave, so STATUS explains a refusal as soon as it is sent.
@@ -346,12 +355,11 @@ impl Shell {
             Mail::Survey(survey) => self.on_survey(&survey),
             Mail::EndWaits(tickets) => self.ended_waits.borrow_mut().extend(tickets),
             Mail::Local(request, sender) => {
-                let number = self.local.borrow_mut().add(sender);
+                let now = self.shared.clock.mono();
                 if !request.op.is_write() {
-                    self.inline_fsync.on_read(self.shared.clock.mono());
+                    self.inline_fsync.on_read(now);
                 }
-                let ticket = Source { shard: self.id, slot: LOCAL_SLOT, number }.ticket();
-                self.enqueue(Input::Client { ticket, request });
+                self.on_local(now, request, sender);
             }
             Mail::Link(slot) => {
                 let shared = Arc::clone(&self.shared);
@@ -420,7 +428,14 @@ impl Shell {
         self.has_room()
     }
 
-    fn enqueue(&self, input: Input) {
+    /// Makes a turn follow, unless one is running.
+    pub(crate) fn request_turn(&self) {
+        if self.shard_state.try_borrow().is_ok() {
+            self.shared.shards[usize::from(self.id.0)].ring();
+        }
+    }
+
+    pub(crate) fn enqueue(&self, input: Input) {
         let before = self.inbox_bytes.get();
         debug_assert!(before == 0 || !self.inbox.borrow().is_empty(), "an empty inbox keeps bytes");
         self.inbox_bytes.set(before + input_bytes(&input));
@@ -473,7 +488,7 @@ impl Shell {
             match Source::of(ticket) {
                 source if source.shard == self.id => {
                     metrics.on_reply(&reply);
-                    self.reply(source, reply, &mut touched);
+                    self.reply(now.mono, source, reply, &mut touched);
                 }
                 source => self.handoffs.add_reply(source.shard, ticket, reply),
             }
