@@ -148,7 +148,7 @@ fn overload_keeps_the_server_busy_and_its_queue_short() {
 fn a_constant_latency_does_not_limit_throughput() {
     let mut model = Model::new(100, 150_000).with(1, 4, Class::Log, Kind::Heavy);
     model.run(1_000);
-    model.expect(12_000, 85, 450);
+    model.expect(16_000, 85, 500);
 }
 
 #[test]
@@ -157,17 +157,17 @@ fn the_window_follows_a_latency_that_comes_and_goes() {
     model.run(1_000);
     for (distance_us, slowest_ms) in [(100_000, 300), (1_000, 60)] {
         model.distance_us = distance_us;
-        model.run(5_000);
+        model.run(9_000);
         model.expect(4_000, 85, slowest_ms);
     }
 }
 
 #[test]
 fn nodes_that_share_a_leader_do_not_take_each_other_for_distance() {
-    for (skew_ms, slowest_ms) in [(1, 120), (700, 1_000)] {
+    for (skew_ms, slowest_ms) in [(1, 120), (700, 1_500)] {
         let mut model = Model::new(200, 1_000).with(5, 10, Class::Log, Kind::Heavy);
         model.skew_ms = skew_ms;
-        model.expect(20_000, 95, 1_000);
+        model.expect(20_000, 95, 1_500);
         model.expect(20_000, 95, slowest_ms);
     }
 }

@@ -8,7 +8,7 @@
 //! Under lasting load the base cannot be seen. As in TCP BBR, the window then closes briefly every
 //! few seconds, to measure it. These *probes* follow the wall clock, so that all shards and nodes
 //! drain a shared queue together; otherwise each would take the others' load for distance. If
-//! their clocks disagree, latency rises at most to the largest target.
+//! their clocks disagree, latency rises until the largest target stops it.
 
 use super::REVIEW_MS;
 use super::demand::Class;
@@ -63,6 +63,8 @@ struct Round {
     /// The units that were in flight at its first reply.
     length: u64,
     peak_load: u64,
+    /// The latency of the request that met that load.
+    peak_latency_us: u64,
     has_failure: bool,
 }
 
@@ -73,6 +75,10 @@ struct Probe {
     /// The requests that start in this time find the queues drained.
     measured: std::ops::Range<Mono>,
     ends: Mono,
+    /// The base before it.
+    former_base_us: u64,
+    /// The most that it may raise the base to.
+    base_us_max: u64,
     latency: Mean,
 }
 
@@ -123,11 +129,25 @@ impl Window {
         let interval = now.unix_ms / PROBE_INTERVAL_MS;
         let drain_ms = (self.latency_us.min(self.tuning.target_us_max) / 1_000).max(REVIEW_MS);
         let is_due = now.unix_ms % PROBE_INTERVAL_MS <= drain_ms + 4 * REVIEW_MS;
-        if is_due && interval != self.probe.interval && self.latency_us > self.tuning.slack_us / 2 {
+        let base_us = self.base_us.unwrap_or(0);
+        let is_choked =
+            self.units <= self.tuning.units_min || 4 * self.latency_us > 5 * self.target_us();
+        // A long probe costs throughput, so a long base that has been confirmed gets half as many.
+        let is_confirmed = base_us > self.tuning.slack_us
+            && base_us.abs_diff(self.probe.former_base_us) < base_us / 8;
+        let is_needed = is_choked || !is_confirmed || interval.is_multiple_of(2);
+        if is_due
+            && is_needed
+            && interval != self.probe.interval
+            && self.latency_us > self.tuning.slack_us / 2
+        {
             self.probe = Probe {
                 interval,
                 measured: now.mono.plus_ms(drain_ms)..now.mono.plus_ms(2 * drain_ms),
                 ends: now.mono.plus_ms(5 * drain_ms / 2),
+                former_base_us: base_us,
+                // One slow moment must not lengthen the queue of a window that works.
+                base_us_max: if is_choked { u64::MAX } else { base_us + self.target_us() / 8 },
                 latency: Mean::default(),
             };
         }
@@ -138,7 +158,7 @@ impl Window {
         if (self.probe.measured.start..self.probe.ends).contains(&sample.started) {
             if sample.is_success && self.probe.measured.contains(&sample.started) {
                 self.probe.latency.add(sample);
-                self.base_us = Some(self.probe.latency.us());
+                self.base_us = Some(self.probe.latency.us().min(self.probe.base_us_max));
             }
             return false;
         }
@@ -150,7 +170,9 @@ impl Window {
             round.length = load;
         }
         round.latency.add(sample);
-        round.peak_load = round.peak_load.max(sample.load);
+        if sample.load >= round.peak_load {
+            (round.peak_load, round.peak_latency_us) = (sample.load, sample.latency_us);
+        }
         round.has_failure |= !sample.is_success;
         let is_complete = round.latency.units >= round.length;
         if is_complete {
@@ -160,7 +182,8 @@ impl Window {
     }
 
     fn end_round(&mut self) {
-        let Round { latency, peak_load, has_failure, .. } = std::mem::take(&mut self.round);
+        let Round { latency, peak_load, peak_latency_us, has_failure, .. } =
+            std::mem::take(&mut self.round);
         let (latency_us, is_quiet) = (latency.us(), peak_load <= self.quiet_units());
         if let Some(base_us) = &mut self.base_us
             && !has_failure
@@ -169,13 +192,14 @@ impl Window {
             *base_us = (3 * *base_us + latency_us) / 4;
         }
         let target_us = self.target_us();
-        let fitting = peak_load * target_us / latency_us;
         let units = if latency_us <= target_us {
+            // While a queue fills, the mean is below what the peak load causes.
+            let fitting = peak_load * target_us / latency_us.max(peak_latency_us);
             // A size that is not used is not known to be safe any more.
             let unproven = self.units.saturating_sub(self.tuning.first_units).div_ceil(8);
             fitting.min(GROWTH_MAX * peak_load).max(self.units - unproven)
         } else if 2 * peak_load >= self.units {
-            fitting.min(self.units)
+            (peak_load * target_us / latency_us).min(self.units)
         } else {
             // So small a load says little about the throughput.
             self.units / 2
