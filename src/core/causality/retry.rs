@@ -188,7 +188,10 @@ impl Object {
         // Two replicas may have applied `attempt` and a lower request in opposite orders. A higher
         // value here may then be concurrent, so its rank does not show that it replaced `attempt`.
         let is_retried = |it: &Entry| self.ctx.marks(it) || other.ctx.marks(it);
-        let may_be_mutual = |it: &Entry| it.rank() < attempt.rank() && is_retried(it);
+        // A retry may also have replaced the successor of its first attempt.
+        let is_overwritten = |it: &Entry| other.ctx.get(name) != 0 && other.supersedes(it.dot);
+        let may_be_mutual =
+            |it: &Entry| it.rank() < attempt.rank() && (is_retried(it) || is_overwritten(it));
         let is_successor = |it: &Entry| {
             it.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
                 || !other.supersedes(it.dot)
@@ -324,6 +327,22 @@ mod tests {
         let third = merge(&lower, &retried(&Object::default(), n3, 9, "concurrent"));
         let merged = reconcile(&merge(&lower, &higher), &third);
         assert!(merged.entries.iter().any(|it| it.payload == "b"));
+    }
+
+    #[test]
+    fn a_concurrent_value_does_not_remove_a_retry_that_replaced_its_own_successor() {
+        let [n1, n2, n3] = [1, 2, 3].map(|tag| tag << 32);
+        let written = |held: &Object, leader, seen: &VersionVector, value: &'static str| {
+            let dot = Dot { actor: Actor(leader), seq: 2 };
+            put(held.clone(), dot, seen, Some(Entry::register(dot, Hlc(1), value.into()))).object
+        };
+        let first = retried(&Object::default(), n1, 7, "retried");
+        let successor = written(&first, n1, &first.cover(), "successor");
+        let retry = retried(&successor, n2, 7, "retried");
+        let siblings = written(&successor, n3, &VersionVector::new(), "concurrent");
+        let merged = reconcile(&siblings, &retry);
+        let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
+        assert_eq!(values, ["retried", "concurrent"]);
     }
 
     #[test]
