@@ -102,7 +102,8 @@ pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long `PUBLISH` waits for other nodes to count its receivers, in milliseconds.
 pub const BROADCAST_TIMEOUT_MS: u32 = 500;
-/// Most keyspace events that wait for the disk at one shard. Further ones are dropped.
+/// Most keyspace events that wait for the disk at one shard. Further ones are dropped, and
+/// subscribers are disconnected.
 pub(crate) const KEY_EVENTS_QUEUED_MAX: usize = 262_144;
 /// The numbered databases of `SELECT`.
 pub const DATABASES: usize = 16;
@@ -350,8 +351,12 @@ pub const TURN_INPUTS_MAX: usize = 1_024;
 pub const INBOX_INPUTS_MAX: usize = 8_192;
 /// Bytes that wait at a shard before connections stop being read.
 pub const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes put by one shard that are not yet durable; above it client writes are refused.
+/// Bytes put by one shard that are not yet durable. Plain writes wait from three quarters of it,
+/// and are refused above it if the disk hangs.
 pub const UNDURABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of plain writes that wait for the disk at one shard, capped at a quarter of its memory.
+/// More may be refused with `overloaded`.
+pub(crate) const DISK_QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Inputs of one shard that wait for a disk read or for a key locked by a batch. More are refused
 /// with `overloaded`.
 pub const PARKED_INPUTS_MAX: usize = 1_024;
@@ -417,8 +422,15 @@ pub const PARTITIONS_MAX: u16 = 16_384;
 pub const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// The same for replica sets that span several sites, which are larger. Links accept this much.
 pub(crate) const LINK_FRAME_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-/// Bytes queued for one peer link. Further messages are dropped, and requests that need them time
-/// out.
+/// Bytes queued for one peer link above which new writes of clients wait.
+pub const LINK_BACKPRESSURE_BYTES: usize = 8 * 1024 * 1024;
+/// How far a link or a peer's disk may be behind and still slow down senders, in milliseconds.
+pub const BACKPRESSURE_MS_MAX: u64 = 250;
+/// Bytes queued for any peer link, capped at 1/32 of the memory budget but at least 32 MiB. Further
+/// messages are dropped.
+pub const LINK_BURST_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Bytes queued for a peer link that is more than [`WRITE_TIMEOUT_MS`] behind. Further messages are
+/// dropped, and requests that need them time out.
 pub const LINK_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Messages from other nodes that wait at a shard for the layout of their sender. Further ones are
 /// dropped.

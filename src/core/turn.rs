@@ -20,7 +20,7 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
-use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Declined, Direct, Divergence, HintsHeld, Input, Late, MemoryBudget, Message,
@@ -207,6 +207,21 @@ impl Worker {
     /// Takes the published messages for the shard's subscribers. Call it after every turn.
     pub fn take_deliveries(&mut self) -> Vec<Delivery> {
         self.shard.take_deliveries()
+    }
+
+    /// What the shard has published to the cluster since the last call.
+    pub fn take_publishing(&mut self) -> Publishing {
+        self.shard.take_publishing()
+    }
+
+    /// The connections that expect messages from any node.
+    pub fn subscribers(&self) -> Vec<Subscriber> {
+        self.shard.subscribers()
+    }
+
+    /// Until when the peer links should not be read, because many writes wait for the disk.
+    pub fn pauses_links_until(&self) -> Option<Mono> {
+        self.shard.pauses_links_until()
     }
 
     /// Takes what the search index must be given before this turn's messages and replies leave.

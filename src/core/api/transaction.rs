@@ -212,6 +212,11 @@ impl Statement {
 }
 
 impl Broadcast {
+    /// Whether it has messages for the subscribers of all nodes.
+    pub(crate) fn has_messages(&self) -> bool {
+        self.notices.iter().any(|it| matches!(it, Notice::Publish { .. } | Notice::KeyEvent { .. }))
+    }
+
     /// Bytes of its messages and scripts.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |notice: &Notice| match notice {

@@ -56,6 +56,15 @@ pub struct Delivery {
     pub(crate) about: Option<(BucketId, Bytes)>,
 }
 
+/// What a shard has published to the cluster since it was last asked.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Publishing {
+    /// Its broadcasts with messages, even if they were sent to no other node.
+    pub count: u64,
+    /// Whether it has dropped keyspace events, which every node has therefore missed.
+    pub has_dropped: bool,
+}
+
 impl Delivery {
     /// Whether a limited token may receive it. A keyspace notification goes by its key.
     pub(crate) fn is_in(&self, scope: &AccessScope) -> bool {

@@ -11,7 +11,7 @@ use crate::api::{Cause, Fault};
 use crate::causality::ActorExt;
 use crate::cluster::RollbackStatus;
 use crate::hash::PartitionId;
-use crate::limits::{LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
+use crate::limits::{BATCHES_BYTES_MAX, LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{ReplicaItem, Seq, bytes_of};
@@ -107,6 +107,14 @@ impl Context<'_> {
         let (put, since) = self.health.probe;
         (put > self.loopback.durable() && self.now.mono.ms_since(since) >= LOG_DISK_STALL_MS)
             .then_some(since)
+    }
+
+    /// Whether to refuse a write because more than `limit` bytes are not durable. It has had its
+    /// turn in the queue to the disk, so a disk that works may go well beyond that.
+    #[inline]
+    pub(crate) fn is_disk_overrun(&self, limit: usize) -> bool {
+        let bytes = self.table.undurable_bytes();
+        bytes > limit && (self.is(Condition::Stalled) || bytes > limit + BATCHES_BYTES_MAX)
     }
 
     /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.

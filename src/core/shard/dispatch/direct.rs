@@ -11,7 +11,7 @@ use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
-use crate::limits::{UNDURABLE_BYTES_MAX, WRITE_TIMEOUT_MS};
+use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{Late, Origin, Output, Ticket};
 use crate::shard::replica::{Duty, Lookup, Table, Write, WriteEffect};
@@ -105,8 +105,7 @@ impl Shard {
     ) -> Result<(), Declined> {
         let partition = self.direct_partition(key)?;
         let mut cx = self.shared.context(now, table, out);
-        let has_room =
-            cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX && cx.may(Duty::StoreValues);
+        let has_room = super::disk_queue::has_room(&cx) && cx.may(Duty::StoreValues);
         if !has_room || cx.partitions.stream.wants_key_events || cx.view.merge_rule(key).is_some() {
             return Err(Declined);
         }

@@ -3,6 +3,7 @@
 //! The order of the calls is part of a shard's behaviour: it decides the order of its messages and
 //! of its random draws.
 
+use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
@@ -38,6 +39,7 @@ use crate::shard::replication::{
 pub(crate) struct Features {
     pub(crate) bootstrap: Bootstrap,
     pub(crate) ownership: Ownership,
+    pub(crate) disk_queue: DiskQueue,
     pub(crate) forwards: Forwards,
     pub(crate) locks: BatchLocks,
     pub(crate) batch_logs: BatchLogs,
@@ -62,11 +64,16 @@ impl Features {
             Input::Client { ticket, mut request } => {
                 request.left_ms =
                     cx.latency.request_timeout_ms(request.left_ms, request.is_timeout_chosen);
-                if let Some(request) = self.evictor.admit(cx, ticket, request) {
+                if let Some(cost) = self.disk_queue.delays_request(cx, &request) {
+                    self.disk_queue.push(cx.now.mono, Write::Client(ticket, request), cost);
+                } else if let Some(request) = self.evictor.admit(cx, ticket, request) {
                     self.on_client(cx, ticket, request);
                 }
             }
-            Input::Peer { from, message } => self.on_peer(cx, from, message),
+            Input::Peer { from, message } => match self.disk_queue.delays_message(cx, &message) {
+                Some(cost) => self.disk_queue.push(cx.now.mono, Write::Peer(from, message), cost),
+                None => self.on_peer(cx, from, message),
+            },
             Input::Fetched { token } => self.on_fetched(cx, token),
             Input::Durable { upto } => cx.loopback.on_durable(upto),
             Input::View(view) => self.on_view(cx, before, &view),
@@ -74,6 +81,9 @@ impl Features {
             Input::Sick(_) => sentinel::on_view(cx, &mut self.redis, &self.consensus),
         }
         self.run_loopback(cx);
+        if !self.disk_queue.is_empty() {
+            self.run_disk_queue(cx);
+        }
         self.run_evictor(cx);
         self.repair_found_corruption(cx);
         self.sweeper.take_news(cx);
@@ -92,6 +102,22 @@ impl Features {
         self.run_loopback(cx);
         self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
+    }
+
+    /// Lets writes go on that have waited for the disk.
+    #[cold]
+    fn run_disk_queue(&mut self, cx: &mut Context<'_>) {
+        while let Some(write) = self.disk_queue.pop(cx) {
+            match write {
+                Write::Client(ticket, request) => {
+                    if let Some(request) = self.evictor.admit(cx, ticket, request) {
+                        self.on_client(cx, ticket, request);
+                    }
+                }
+                Write::Peer(from, message) => self.on_peer(cx, from, message),
+            }
+            self.run_loopback(cx);
+        }
     }
 
     /// Lets writes go on that have waited for evictions, and starts further evictions.

@@ -1,6 +1,7 @@
 //! Layer 8: the `Shard`, which owns the state of all features and routes each input to them.
 
 pub(crate) mod direct;
+mod disk_queue;
 mod inputs;
 pub(crate) mod observers;
 mod requests;
@@ -20,7 +21,7 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CATCH_UP_SEGMENT_SHARE, FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
 use crate::redis::notifications::EventFlags;
-use crate::redis::pubsub::{Change, Delivery, Subscriber};
+use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::calls::Operations;
 use crate::shard::calls::context::{Shared, TurnBudget};
@@ -44,6 +45,7 @@ use crate::shard::replication::{
 };
 use crate::shard::view::ShardView;
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
+use disk_queue::DiskQueue;
 pub(crate) use inputs::Features;
 use observers::Observers;
 
@@ -113,6 +115,7 @@ impl Shard {
         let features = Features {
             bootstrap: Bootstrap::default(),
             ownership: Ownership::new(recovered.clocks, recovered.rebuilding, rebuilds),
+            disk_queue: DiskQueue::default(),
             forwards: Forwards::default(),
             locks: BatchLocks::default(),
             batch_logs: BatchLogs::default(),
@@ -166,6 +169,7 @@ impl Shard {
             self.shared.operations.deadline(),
             self.shared.queues.parked.deadline(),
             self.shared.queues.behind.deadline(),
+            self.features.disk_queue.deadline(),
             self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
             self.features.observers.notifier.deadline(),
@@ -385,6 +389,18 @@ impl Shard {
     /// Takes the messages for this shard's subscribers, in the order of their publication.
     pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
         self.features.redis.subscriptions.take_deliveries()
+    }
+
+    pub(crate) fn take_publishing(&mut self) -> Publishing {
+        mem::take(&mut self.features.redis.subscriptions.publishing)
+    }
+
+    pub(crate) fn subscribers(&self) -> Vec<Subscriber> {
+        self.features.redis.subscriptions.subscribers()
+    }
+
+    pub(crate) fn pauses_links_until(&self) -> Option<Mono> {
+        self.features.disk_queue.pauses_links_until(self.shared.memory.0)
     }
 
     /// This shard's hint statistics for each target node.

@@ -13,7 +13,7 @@ pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
 use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
-    Attempt, BatchKind, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
+    Attempt, BatchKind, Cause, Command, Fault, Holding, Item, Op, Reply, Request, RequestId, Scan,
 };
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -532,6 +532,14 @@ impl Message {
             | Self::Page { left_ms, .. } => *left_ms = left,
             _ => {}
         }
+    }
+
+    /// Whether it is a broadcast with messages for subscribers.
+    #[inline]
+    pub fn is_publication(&self) -> bool {
+        let Self::Forward { request, .. } = self.unfenced().1 else { return false };
+        let Op::Conditional(command) = &request.op else { return false };
+        matches!(&**command, Command::Broadcast(broadcast) if broadcast.has_messages())
     }
 
     /// The message's destination within the receiving node.

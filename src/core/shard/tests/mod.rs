@@ -5,6 +5,7 @@
 mod buckets;
 mod collector;
 mod content_check;
+mod disk_queue;
 mod feed;
 pub(super) mod harness;
 mod hints;

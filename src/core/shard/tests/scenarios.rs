@@ -9,7 +9,7 @@ use crate::api::{
 };
 use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::hash::{Key, PartitionId};
-use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX, UNDURABLE_BYTES_MAX};
+use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX};
 use crate::shard::dispatch::{Shard, ShardConfig};
 use crate::shard::protocol::{CallId, Input, Message, Output, ReplicaItem, Ticket};
 use crate::shard::replica::{Lookup, Table};
@@ -126,16 +126,6 @@ fn inputs_beyond_the_bound_of_parked_ones_are_refused_as_overloaded() {
     }
     world.run();
     assert!(world.open.is_empty());
-}
-
-#[test]
-fn too_many_undurable_bytes_refuse_writes_and_not_reads() {
-    let mut world = one_node();
-    let key = Key::plain("k");
-    world.table(0, &key).undurable_extra = UNDURABLE_BYTES_MAX + 1;
-    let reply = world.call(0, put(&key, "v", WriteContext::Known));
-    assert_eq!(fault(reply).code(), "overloaded");
-    assert!(read(world.call(0, get(&key))).siblings.is_empty());
 }
 
 #[test]

@@ -31,6 +31,7 @@
 //! | 10 | compressed frames, at most 16 MiB | `compression.rs` |
 //! | 11 | locations | postcard: node ids, each with `IP:PORT` as text |
 //! | 13 | usage | postcard: a request, or keys, memory, disk and request counters |
+//! | 17 | published | postcard: a shard's count of broadcasts with messages |
 //! | 19 | a shard's message without a kind of its own | postcard |
 //! | 20, 21 | a forwarded write, its reply | `value.rs` |
 //! | 22, 23, 43 | a replicated write, its acknowledgement, a replicated batch | `value.rs` |
@@ -45,6 +46,7 @@ mod downgrade;
 mod entry;
 mod greeting;
 mod locations;
+mod published;
 mod reader;
 mod usage;
 mod value;
@@ -63,6 +65,7 @@ pub use downgrade::to_version;
 pub use entry::{Entry, decode_entry, encode_entry};
 pub use greeting::{Greeting, Link, PROTOCOL_MAX, PROTOCOL_MIN, agree};
 pub use locations::{Location, encode_locations, take_locations};
+pub use published::{Published, encode_published, take_published};
 use reader::Reader;
 pub use usage::{Usage, UsageFrame, encode_usage, take_usage};
 
@@ -169,6 +172,7 @@ mod kind {
     pub(super) const COMPRESSED: u8 = 10;
     pub(super) const LOCATIONS: u8 = 11;
     pub(super) const USAGE: u8 = 13;
+    pub(super) const PUBLISHED: u8 = 17;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;
     pub(super) const FORWARD_REPLY: u8 = 21;

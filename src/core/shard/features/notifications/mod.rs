@@ -38,6 +38,7 @@ pub(crate) struct Notifier {
     flags: EventFlags,
     /// Events in their order, each with the put that must be durable first.
     queue: VecDeque<(Seq, KeyEvent)>,
+    has_overflowed: bool,
     /// `None` unless `expired` is published.
     pub(crate) expiries: Option<Expiries>,
 }
@@ -46,7 +47,7 @@ impl Notifier {
     /// `expiring` has the tokens that were found with an expiry at startup.
     pub(crate) fn new(flags: EventFlags, expiring: impl Iterator<Item = (Token, u64)>) -> Self {
         let expiries = (flags.is_on() && flags.has('x')).then(|| Expiries::new(expiring));
-        Self { flags, queue: VecDeque::new(), expiries }
+        Self { flags, queue: VecDeque::new(), has_overflowed: false, expiries }
     }
 
     #[inline]
@@ -87,6 +88,8 @@ impl Notifier {
             self.is_on() && self.flags.has(event.class) && !event.key.bucket.is_internal();
         if is_wanted && self.queue.len() < KEY_EVENTS_QUEUED_MAX {
             self.queue.push_back((depends_on, event));
+        } else {
+            self.has_overflowed |= is_wanted;
         }
     }
 }
@@ -112,6 +115,7 @@ pub(crate) fn run(cx: &mut Context<'_>, notifier: &mut Notifier, redis: &mut Red
     }
     expiry::on_puts(cx, notifier);
     expiry::on_timer(cx, notifier);
+    redis.subscriptions.publishing.has_dropped |= std::mem::take(&mut notifier.has_overflowed);
     loop {
         let broadcast = Broadcast { scope: Scope::Cluster, notices: take_notices(cx, notifier) };
         let Some(node) = cx.view.me().filter(|_| !broadcast.notices.is_empty()) else { return };

@@ -183,7 +183,7 @@ impl BroadcastOp {
     fn relay(
         cx: &mut Context<'_>,
         (redis, origin): (&mut Redis, Origin),
-        Broadcast { scope, notices }: &Broadcast,
+        broadcast @ Broadcast { scope, notices }: &Broadcast,
         left_ms: u32,
         answer: impl FnOnce(&mut Context<'_>, &mut Redis) -> Vec<Total>,
     ) -> Result<(), Fault> {
@@ -203,6 +203,7 @@ impl BroadcastOp {
             if !layout.has_level_4() && notices.iter().any(is_sharded) {
                 return Err(needs_level(String::from("SPUBLISH"), 4));
             }
+            redis.subscriptions.publishing.count += u64::from(broadcast.has_messages());
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
             targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
         }

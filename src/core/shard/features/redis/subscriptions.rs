@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::hash::BucketId;
 use crate::redis::Glob;
-use crate::redis::pubsub::{Change, Delivery, Subscriber, Topic, is_sharded};
+use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber, Topic, is_sharded};
+use crate::redis::sentinel::SWITCH_MASTER;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -15,6 +16,7 @@ pub(crate) struct Subscriptions {
     topics: BTreeMap<Subscriber, BTreeSet<Topic>>,
     /// The shell takes these after every turn.
     deliveries: Vec<Delivery>,
+    pub(crate) publishing: Publishing,
 }
 
 impl Subscriptions {
@@ -86,6 +88,15 @@ impl Subscriptions {
     /// The patterns that have a subscriber.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Bytes> {
         self.patterns.keys()
+    }
+
+    /// All subscribers but the Sentinel clients, whose events come from their own node.
+    pub(crate) fn subscribers(&self) -> Vec<Subscriber> {
+        let is_event = |topic: &Topic| matches!(topic.name().first(), Some(b'+' | b'-'));
+        let switch = Topic::Channel(Bytes::from_static(SWITCH_MASTER));
+        let is_sentinel = |all: &BTreeSet<Topic>| all.contains(&switch) && all.iter().all(is_event);
+        let others = self.topics.iter().filter(|(_, all)| !all.is_empty() && !is_sentinel(all));
+        others.map(|(&subscriber, _)| subscriber).collect()
     }
 
     pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {

@@ -107,7 +107,6 @@ fn apply_change(
 
 /// Whether this shard can do its part.
 fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
-    let undurable = cx.table.undurable_bytes();
     let too_much = || Err(faults::overloaded("too many writes are waiting for the disk"));
     match work {
         HoldWork::Put { given, kind, items, .. } => {
@@ -125,7 +124,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
                     return Err(cx.refusal(condition));
                 }
             }
-            if undurable > UNDURABLE_BYTES_MAX {
+            if cx.is_disk_overrun(UNDURABLE_BYTES_MAX) {
                 return too_much();
             }
             let bytes = items.iter().map(|(_, item)| item.key.bytes.len() + item.value.len());
@@ -142,7 +141,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
                     return Err(cx.view.fault_of(Nack::NotOwner));
                 }
             }
-            if undurable > REPLICATED_BYTES_MAX {
+            if cx.is_disk_overrun(REPLICATED_BYTES_MAX) {
                 return too_much();
             }
             // The removal of a convergent member comes with the members that stay.

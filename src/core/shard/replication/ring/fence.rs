@@ -48,7 +48,8 @@ impl Ring {
             (0, message)
         };
         let own = cx.view.ring_epoch();
-        if epoch == own || planted(Bug::NoFence) {
+        // Published messages concern no replica, and must not be lost here.
+        if epoch == own || message.is_publication() || planted(Bug::NoFence) {
             return Some(message);
         }
         if epoch < own {

@@ -317,7 +317,7 @@ fn replaced(table: &mut dyn Table, request: &Request, seen: &Seen) -> Option<Obj
 /// Refuses a write under backpressure or for lack of space. Removals need almost no space. A new
 /// expiry rewrites its value on disk, but needs almost no memory, and is a way to free some.
 fn check_room(cx: &Context<'_>, op: &Op, adds: bool) -> Result<(), Fault> {
-    if cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX {
+    if cx.is_disk_overrun(UNDURABLE_BYTES_MAX) {
         return Err(overloaded("too many writes are waiting for the disk"));
     }
     let Some(condition) = cx.obstacle(Duty::StoreValues).filter(|_| adds) else { return Ok(()) };
