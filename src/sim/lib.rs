@@ -42,6 +42,7 @@ mod faults;
 mod healing;
 pub mod oracle;
 mod ordered;
+mod overload;
 mod pipelines;
 mod races;
 pub mod rehearsal;

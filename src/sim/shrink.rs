@@ -302,7 +302,7 @@ impl Search<'_> {
             options.network = NetworkFaults::default();
             options.disk = DiskFaults::default();
         };
-        let cuts: [&dyn Fn(&mut Options); 27] = [
+        let cuts: [&dyn Fn(&mut Options); 29] = [
             &all,
             &|options| options.network = NetworkFaults::default(),
             &|options| options.disk = DiskFaults::default(),
@@ -319,6 +319,8 @@ impl Search<'_> {
             &|options| options.disk.read_flip = 0,
             &|options| options.disk.names_reorder = false,
             &|options| options.disk_us = calm.disk_us,
+            &|options| options.log.extras.flooders = 0,
+            &|options| options.log.extras.costs = calm.log.extras.costs,
             &|options| options.shards = 1,
             &|options| options.segment_bytes = calm.segment_bytes,
             &|options| options.cache_bytes = calm.cache_bytes,

@@ -2,7 +2,8 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
-//! cachers, chain writers, converters, consumers, transactions, pipelines, and the checker clients.
+//! cachers, chain writers, converters, flooders, consumers, transactions, pipelines, and the
+//! checker clients.
 
 mod contexts;
 mod expiry;
@@ -27,6 +28,7 @@ use super::consumers::Consumers;
 use super::convergent::Mergers;
 use super::conversions::Converters;
 use super::oracle::availability::Probers;
+use super::overload::{self, Flooders};
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
 use super::rehearsal::clients::RedisClients;
@@ -69,6 +71,7 @@ pub(super) struct Clients {
     pub(super) cachers: Cachers,
     pub(super) chain_writers: ChainWriters,
     pub(super) converters: Converters,
+    pub(super) flooders: Flooders,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
@@ -95,7 +98,8 @@ impl Clients {
         let chained =
             after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
         let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
-        let consumers = after(&converters, extras.consumers.into());
+        let flooders = after(&converters, extras.flooders.into());
+        let consumers = after(&flooders, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
@@ -121,6 +125,7 @@ impl Clients {
             cachers: Cachers::new(cachers, &env.rng),
             chain_writers: ChainWriters::new(chained, &env.rng),
             converters: Converters::new(converters, &env.rng),
+            flooders: Flooders::new(flooders),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
@@ -130,7 +135,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 12] = [
+        let all: [&mut dyn ClientFamily; 13] = [
             &mut self.races,
             &mut self.probers,
             &mut self.ring_probers,
@@ -141,6 +146,7 @@ impl Clients {
             &mut self.cachers,
             &mut self.chain_writers,
             &mut self.converters,
+            &mut self.flooders,
             &mut self.consumers,
             &mut self.transactions,
         ];
@@ -244,6 +250,7 @@ impl Clients {
 
     /// Takes the bytes that a node writes to a connection, unless a `json` client awaits them.
     pub(super) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
+        overload::oracle::check_replies(io, client, bytes);
         self.families().any(|family| family.receive(io, client, bytes))
             || io.receive_resp(client, bytes)
     }

@@ -55,7 +55,10 @@ impl World {
         let all = layout.replica_set(PartitionId(0));
         let lost = in_site(&truth.sites, layout, all, site).len();
         let log = &env.options.log;
-        let uses_log = log.conditional > 0 || log.transactions > 0 || log.extras.racers > 0;
+        let uses_log = log.conditional > 0
+            || log.transactions > 0
+            || log.extras.racers > 0
+            || log.extras.flooders > 0;
         (1..all.len()).contains(&lost)
             && (2 * lost <= all.len() || !uses_log && truth.ordered.keys.is_empty())
             && !layout.is_changing()

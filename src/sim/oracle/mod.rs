@@ -80,6 +80,7 @@
 //! * V3: a healthy site serves reads, writes and deletes at `local`, even if it is cut off.
 //! * V4: a restarted node is settled only once it can vote in every log.
 //! * V5: one sick replica fails no request.
+//! * OL1, OL2: under any load, a healthy cluster reports no unknown outcome and keeps answering.
 //! * A1: a leader applies a request once, and no other request under its id; no reader sees it
 //!   twice.
 //! * O1: no message or reply leaves a node before the writes that it depends on are durable, at

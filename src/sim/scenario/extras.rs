@@ -7,6 +7,7 @@ use peerage_core::planted::{AnyBug, ExtraBug};
 
 use super::options::Options;
 use super::sites::{IndexSet, Sites};
+use crate::world::cpu::Costs;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
@@ -43,6 +44,14 @@ pub struct Extras {
     pub(crate) sync_bytes_per_s: u64,
     /// Redis clients that subscribe to the messages of one more.
     pub(crate) subscribers: u8,
+    /// Redis clients that all send a long pipeline at once.
+    pub(crate) flooders: u8,
+    /// The commands of each such pipeline.
+    pub(crate) flood_commands: usize,
+    /// The time before each flood, in microseconds.
+    pub(crate) flood_interval_us: u64,
+    /// The processor time that shards pay for their work.
+    pub(crate) costs: Costs,
     /// The size of the pages of collections; 0 means the usual one.
     pub(crate) page_bytes: usize,
     /// The pause between the ranges of the content check, in microseconds; 0 disables it.
@@ -89,6 +98,7 @@ pub impl Options {
             || self.log.transactions > 0
             || self.log.extras.chain_writers > 0
             || self.log.extras.ring_probers > 0
+            || self.log.extras.flooders > 0
             || others != [0; 7]
     }
 

@@ -24,6 +24,7 @@ use super::{OptionsLevelExt, Scenario};
 use crate::Network;
 use crate::oracle::liveness::SLOW_DISK_US;
 use crate::world::Place;
+use crate::world::cpu::Costs;
 
 /// Tells this random stream from the others of a seed.
 const STREAM: u64 = 0x6665_6174_7572_6573;
@@ -43,6 +44,8 @@ const CONTENT_STREAM: u64 = 0x636f_6e74_656e_7421;
 const DISASTER_STREAM: u64 = 0x6469_7361_7374_6572;
 /// The same for the pace of the clients.
 const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
+/// The same for overload.
+const OVERLOAD_STREAM: u64 = 0x6f76_6572_6c6f_6164;
 /// A seed that draws at most this rate is meant to have a log that grows slowly.
 const SLOW_OPS_PER_S: u64 = 15;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -100,6 +103,7 @@ pub impl Scenario {
         crate::ring_failures::plan::draw_options(&mut options);
         options.draw_level();
         options.draw_growth();
+        options.draw_overload();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -123,6 +127,31 @@ impl Options {
             // These cost many times what other operations do, and need not grow with them.
             (self.looks, self.large) = (self.looks / 2, self.large / 2);
         }
+    }
+
+    /// One seed in ten has slow nodes and floods. Half of those have no fault, so that the oracle
+    /// of overload applies throughout.
+    fn draw_overload(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ OVERLOAD_STREAM);
+        // The flooders' keys would change how long those ring changes take.
+        if !rng.random_ratio(1, 8) || self.log.extras.ring_failure || self.log.extras.full_join {
+            return;
+        }
+        let is_alone = rng.random();
+        if is_alone {
+            self.drop_faults();
+            (self.newcomers, self.shards) = (0, 1);
+            // This restores the upgrade, and drops a prober that the level would refuse.
+            self.draw_level();
+        }
+        // With tiny ranges, comparing the flooders' keys would take most of the run.
+        self.range_keys = Self::calm(self.seed).range_keys;
+        let extras = &mut self.log.extras;
+        let input_us = rng.random_range(150..=350);
+        extras.costs = Costs { input_us, message_us: input_us, kib_us: input_us / 8 };
+        extras.flooders = rng.random_range(2..=8);
+        extras.flood_commands = if is_alone { 1_000 } else { 400 } / usize::from(extras.flooders);
+        extras.flood_interval_us = 8_000_000;
     }
 
     /// Keeps the workloads, and drops every fault.
@@ -217,10 +246,11 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 14] = [
+        let features: [fn(&Options) -> bool; 15] = [
             |it| it.log.extras.disaster,
             |it| it.pipelines > 0,
             |it| it.search,
+            |it| it.log.extras.flooders > 0,
             |it| it.log.transactions > 0,
             |it| it.log.extras.racers > 0,
             |it| it.log.extras.racers > 0 && it.log.extras.single_partition,

@@ -7,6 +7,7 @@ use peerage_core::api::Mode;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::cpu::Costs;
 use super::event_queue::EventQueue;
 use super::network::Network;
 use super::{Family, Place, SimEvent, SimRng, Tally};
@@ -71,6 +72,16 @@ impl Env {
     /// Microseconds since cluster bootstrap.
     pub(crate) fn elapsed_us(&self) -> u64 {
         self.now_us - self.bootstrapped_us
+    }
+
+    /// Whether the workload is running.
+    pub(crate) fn is_working(&self) -> bool {
+        self.bootstrapped_us > 0 && self.elapsed_us() < self.options.duration_us
+    }
+
+    /// What shards pay for their work now.
+    pub(super) fn costs(&self) -> Costs {
+        if self.is_working() { self.options.log.extras.costs } else { Costs::default() }
     }
 
     pub(crate) fn has_primary(&self) -> bool {

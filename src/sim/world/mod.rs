@@ -5,6 +5,7 @@
 //! [`GroundTruth`]. This module does not judge the nodes' behaviour; the oracles do.
 
 pub(super) mod clock;
+pub(super) mod cpu;
 pub(super) mod disk;
 pub(super) mod disk_events;
 mod env;
@@ -310,13 +311,7 @@ impl World {
             SimEvent::Read { place, pid, shard, id, op } => {
                 self.on_read(place, pid, shard, id, op);
             }
-            SimEvent::Turn { place, pid, shard } => {
-                if self.hosts.is_alive(place, pid) {
-                    self.hosts[place].turns.remove(shard);
-                    self.env.note(place, "turn", &shard.to_le_bytes());
-                    self.with(place, |process, now, out| process.on_turn(now, shard, out));
-                }
-            }
+            SimEvent::Turn { place, pid, shard } => self.on_turn(place, pid, shard),
             SimEvent::Wake { place, pid, due_us } => {
                 // Ignore a timer that an earlier one has replaced.
                 if self.hosts.is_alive(place, pid) && self.hosts[place].wakes_at == Some(due_us) {
@@ -445,15 +440,7 @@ impl World {
             }
             Effect::States(statement) => statement.check(&mut self.truth, &self.hosts, place),
             Effect::Close(node) => self.close_link(place, node),
-            Effect::Turn(shard) => {
-                if self.hosts[place].turns.insert(shard) {
-                    let mut rng = self.env.rng_now(Family::Process, place, shard.into());
-                    let (until_us, factor) = self.hosts[place].slow;
-                    let factor = if until_us > self.env.now_us { factor } else { 1 };
-                    let delay = rng.random_range(1..=TURN_US) * factor;
-                    self.env.schedule(delay, SimEvent::Turn { place, pid, shard });
-                }
-            }
+            Effect::Turn(shard) => self.plan_turn(place, shard),
             Effect::Answer(client, bytes)
                 if self.with_clients(|clients, io| clients.receive_resp(io, client, &bytes)) => {}
             Effect::Answer(client, bytes) => self.answer(place, client, bytes),
@@ -487,6 +474,28 @@ impl World {
                 }
             }
             Effect::Ended(why) => self.on_exit(place, why),
+        }
+    }
+
+    /// Schedules a shard's next turn for when its core is free, unless one is scheduled.
+    fn plan_turn(&mut self, place: Place, shard: u16) {
+        let (host, now_us) = (&mut self.hosts[place], self.env.now_us);
+        if host.turns.insert(shard) {
+            let mut rng = self.env.rng_now(Family::Process, place, shard.into());
+            let (until_us, factor) = host.slow;
+            let factor = if until_us > now_us { factor } else { 1 };
+            let free_us = host.process.as_ref().map_or(0, |it| it.busy_until_us(shard));
+            let delay = free_us.saturating_sub(now_us) + rng.random_range(1..=TURN_US) * factor;
+            self.env.schedule(delay, SimEvent::Turn { place, pid: host.pid, shard });
+        }
+    }
+
+    fn on_turn(&mut self, place: Place, pid: u64, shard: u16) {
+        if self.hosts.is_alive(place, pid) {
+            self.hosts[place].turns.remove(shard);
+            self.env.note(place, "turn", &shard.to_le_bytes());
+            let costs = self.env.costs();
+            self.with(place, |process, now, out| process.on_turn(now, shard, costs, out));
         }
     }
 

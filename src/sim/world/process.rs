@@ -14,7 +14,7 @@ use peerage_core::cluster::ring::Command;
 use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, View};
 use peerage_core::config::Config;
 use peerage_core::hash::{Key, PartitionId, Token};
-use peerage_core::limits::{CHANGE_TIMEOUT_MS, TURN_INPUTS_MAX};
+use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
@@ -30,6 +30,7 @@ use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
 
 use super::Place;
+use super::cpu::Costs;
 use super::log_driver::LogDriver;
 use crate::convergent::open_votes::KnownRounds;
 use crate::oracle::Statement;
@@ -147,6 +148,8 @@ struct Running {
 struct Lane {
     worker: Worker,
     inbox: VecDeque<Input>,
+    /// When its core has finished the last turn.
+    busy_until_us: u64,
     /// Reusable buffer for the inputs of one turn.
     taken: VecDeque<Input>,
     durable: Seq,
@@ -274,12 +277,17 @@ impl Process {
         (due < NEVER).then_some(due)
     }
 
+    /// When a shard can begin its next turn.
+    pub(crate) fn busy_until_us(&self, shard: u16) -> u64 {
+        self.running.as_ref().map_or(0, |it| it.lanes[usize::from(shard)].busy_until_us)
+    }
+
     /// One turn of a shard.
-    pub(crate) fn on_turn(&mut self, now: Now, shard: u16, out: &mut Vec<Effect>) {
+    pub(crate) fn on_turn(&mut self, now: Now, shard: u16, costs: Costs, out: &mut Vec<Effect>) {
         let Some(running) = &mut self.running else { return };
         let lane = &mut running.lanes[usize::from(shard)];
         let turn = &mut self.turn;
-        lane.turn(now, turn);
+        let (inputs, earlier) = (lane.turn(now, costs.inputs_max(), turn), out.len());
         running.index.push(now.mono, lane.worker.take_index_jobs());
         let definitions = lane.worker.take_index_changes();
         out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
@@ -298,6 +306,8 @@ impl Process {
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.setup, out);
         }
+        running.lanes[usize::from(shard)].busy_until_us =
+            now.mono.0 + costs.of_turn_us(inputs, &out[earlier..]);
         if !turn.digests.is_empty() {
             let input = cluster::Input::Digests(std::mem::take(&mut turn.digests));
             running.control(now, input, &mut self.log, out);
@@ -655,17 +665,19 @@ impl Lane {
     fn new(worker: Worker) -> Self {
         let due = worker.deadline();
         let (inbox, taken) = (VecDeque::new(), VecDeque::new());
-        Self { worker, inbox, taken, durable: Seq(0), due }
+        Self { worker, inbox, busy_until_us: 0, taken, durable: Seq(0), due }
     }
 
-    /// Runs one turn with up to `TURN_INPUTS_MAX` inputs; the rest wait for the next turn.
-    fn turn(&mut self, now: Now, turn: &mut Turn) {
+    /// Runs one turn with up to `inputs_max` inputs, and returns their number. The rest wait.
+    fn turn(&mut self, now: Now, inputs_max: usize, turn: &mut Turn) -> usize {
         std::mem::swap(&mut self.inbox, &mut self.taken);
-        if self.taken.len() > TURN_INPUTS_MAX {
-            self.inbox = self.taken.split_off(TURN_INPUTS_MAX);
+        if self.taken.len() > inputs_max {
+            self.inbox = self.taken.split_off(inputs_max);
         }
+        let inputs = self.taken.len();
         self.worker.turn(now, &mut self.taken, turn);
         self.due = self.worker.deadline();
+        inputs
     }
 }
 

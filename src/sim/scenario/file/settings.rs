@@ -45,6 +45,8 @@ const ANY: (u64, u64) = (0, NUMBER_MAX);
 const ANY_TIME: (u64, u64) = (0, TIME_US_MAX);
 /// Bounds of fault intervals; with a shorter one, faults would crowd out everything else.
 const EVERY: (u64, u64) = (10_000, TIME_US_MAX);
+/// Bounds of the costs of work.
+const COST: (u64, u64) = (0, 10_000);
 
 /// Default mean interval of a fault that is listed in `faults`.
 const USUAL_EVERY_US: u64 = 5_000_000;
@@ -105,6 +107,12 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "sync_bytes_per_s", ANY, |o| Slot::Long(&mut o.log.extras.sync_bytes_per_s)),
     // Each node's space for hints.
     setting("cluster", "hint_bytes", ANY, |o| Slot::Long(&mut o.hint_bytes)),
+    // The processor time that a shard pays for each request or message that it takes.
+    setting("cluster", "input_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.input_us)),
+    // The processor time that a shard pays for each message to another node.
+    setting("cluster", "message_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.message_us)),
+    // The processor time that a shard pays for each KiB that it sends or stores.
+    setting("cluster", "kib_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.kib_us)),
     // Message latency, such as `"1ms..20ms"`.
     setting("network", "delay", ANY_TIME, |o| {
         Slot::Times(&mut o.network.delay_min_us, &mut o.network.delay_max_us)
@@ -206,6 +214,17 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
     // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
+    // Further clients that all send a pipeline at once: in turn SETs, large SETs, DELs, HSETs,
+    // scripts and PUBLISH. A healthy cluster must then report no unknown outcome (OL1).
+    setting("random", "flooders", (0, 64), |o| Slot::Byte(&mut o.log.extras.flooders)),
+    // The commands in the pipeline of each flooder; an eighth as many if they are large.
+    setting("random", "flood_commands", (0, 10_000), |o| {
+        Slot::Size(&mut o.log.extras.flood_commands)
+    }),
+    // The time before each flood. A flooder that still waits for replies leaves that flood out.
+    setting("random", "flood_interval", ANY_TIME, |o| {
+        Slot::Time(&mut o.log.extras.flood_interval_us)
+    }),
     // Batches in ten that wait for one replica only.
     setting("random", "batches_at_one", (0, 10), |o| Slot::Byte(&mut o.hasty)),
     // Percentage of writes with a TTL.

@@ -1,0 +1,54 @@
+//! What a healthy cluster promises under any load. It is checked in runs with flooders.
+//!
+//! - OL1: no client, heavy or light, is told that an outcome is unknown. A refusal is allowed.
+//! - OL2: no flooder waits 10 s for its next reply.
+//!
+//! A busy node counts as healthy. Nothing is demanded until all nodes and links have been healthy
+//! for [`RECOVERY_US`] before a request can have started.
+
+use peerage_core::limits::WRITE_TIMEOUT_MS;
+
+use crate::clients::io::Io;
+
+const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
+const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
+/// The time that nodes get to find each other after a fault.
+const RECOVERY_US: u64 = 5_000_000;
+
+/// Checks the replies that a node writes to any client.
+pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
+    if io.env.options.log.extras.flooders == 0 || !io.env.is_working() {
+        return;
+    }
+    let started_us = io.env.now_us.saturating_sub(u64::from(WRITE_TIMEOUT_MS) * 1_000);
+    if !is_promised(io, started_us) {
+        return;
+    }
+    io.env.books.check("OL1 OL2");
+    let text = String::from_utf8_lossy(bytes);
+    let is_unknown =
+        |line: &&str| line.starts_with("-UNKNOWN") || line.contains(r#""code":"outcome_unknown""#);
+    if let Some(line) = text.lines().find(is_unknown) {
+        io.truth.sample_health(io.env, io.hosts);
+        // The first of a flood says all.
+        let is_first = io.truth.history.violations().iter().all(|it| it.invariant != NO_UNKNOWN);
+        if is_first && is_promised(io, started_us) {
+            io.truth.violate(NO_UNKNOWN, format!("client {client} got {line}"));
+        }
+    }
+}
+
+/// Judges a flooder that gives up, having had no reply since this time.
+pub(super) fn on_silence(io: &mut Io<'_>, client: usize, since_us: u64) {
+    if let Some(place) = io.node(client).filter(|_| is_promised(io, since_us)) {
+        let seconds = (io.env.now_us - since_us) / 1_000_000;
+        let text = format!("client {client} got no reply from n{} for {seconds} s", place + 1);
+        io.truth.violate(NO_STARVATION, text);
+    }
+}
+
+/// Whether the cluster had recovered by this time, and was healthy at the last sample.
+fn is_promised(io: &Io<'_>, at_us: u64) -> bool {
+    at_us >= io.env.bootstrapped_us + RECOVERY_US
+        && io.truth.health.is_calm_since(at_us - RECOVERY_US)
+}
