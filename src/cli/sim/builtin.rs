@@ -41,6 +41,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "misbehaving_clients",
     "older_backup",
     "one_way_link",
+    "overload",
     "overwritten_value_stays_gone",
     "pages_come_and_go",
     "pipelines_in_order",

@@ -27,7 +27,9 @@ use peerage_core::store::{
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
-use peerage_core::wire::{Connection, Facts, Gauges, Pipeline, RequestSlot};
+use peerage_core::wire::{
+    Admitted, Connection, Facts, Gauges, Permit, Pipeline, RequestSlot, Throttle,
+};
 
 use super::Place;
 use super::cpu::Costs;
@@ -147,6 +149,10 @@ struct Running {
 #[derive(Debug)]
 struct Lane {
     worker: Worker,
+    /// Admits the requests of the shard's connections.
+    throttle: Throttle,
+    /// The permits of the requests in flight, by ticket.
+    permits: BTreeMap<u64, Permit>,
     inbox: VecDeque<Input>,
     /// When its core has finished the last turn.
     busy_until_us: u64,
@@ -251,7 +257,7 @@ impl Process {
                 running.deliver(running.me, message, out);
             }
             for (shard, lane) in (0..).zip(&running.lanes) {
-                if lane.due.is_some_and(|due| due <= now.mono) {
+                if [lane.due, lane.throttle.deadline()].iter().flatten().any(|it| *it <= now.mono) {
                     out.push(Effect::Turn(shard));
                 }
             }
@@ -271,6 +277,7 @@ impl Process {
             for (shard, lane) in (0..).zip(&running.lanes) {
                 if !turns.contains(shard) {
                     due = due.min(lane.due.unwrap_or(NEVER));
+                    due = due.min(lane.throttle.deadline().unwrap_or(NEVER));
                 }
             }
         }
@@ -305,6 +312,10 @@ impl Process {
         running.deliver_published(shard, out);
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.setup, out);
+        }
+        while let Some(sender) = running.lanes[usize::from(shard)].throttle.next_turn(now) {
+            let client = usize::try_from(sender).expect("a sender is a client");
+            running.serve(now, client, &self.setup, out);
         }
         running.lanes[usize::from(shard)].busy_until_us =
             now.mono.0 + costs.of_turn_us(inputs, &out[earlier..]);
@@ -474,6 +485,7 @@ impl Process {
     pub(crate) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
             running.connections.remove(&client);
+            running.lane_of(client).throttle.forget(client as u64);
             running.change_subscription(client, Change::Leave);
         }
     }
@@ -665,7 +677,8 @@ impl Lane {
     fn new(worker: Worker) -> Self {
         let due = worker.deadline();
         let (inbox, taken) = (VecDeque::new(), VecDeque::new());
-        Self { worker, inbox, busy_until_us: 0, taken, durable: Seq(0), due }
+        let (throttle, permits) = (Throttle::default(), BTreeMap::new());
+        Self { worker, throttle, permits, inbox, busy_until_us: 0, taken, durable: Seq(0), due }
     }
 
     /// Runs one turn with up to `inputs_max` inputs, and returns their number. The rest wait.
@@ -790,14 +803,31 @@ impl Running {
         true
     }
 
-    /// Hands the requests of a client to its shard.
-    fn ask(&mut self, client: usize, out: &mut Vec<Effect>) {
-        let Some(conn) = self.connections.get_mut(&client) else { return };
+    /// The shard that serves a client's connection.
+    fn lane_of(&mut self, client: usize) -> &mut Lane {
         let shard = client % self.lanes.len();
-        while let Some((RequestSlot { call, slot }, request)) = conn.pipeline.next_request() {
-            let ticket = ticket(client, call, slot);
-            self.lanes[shard].inbox.push_back(Input::Client { ticket, request });
-            out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
+        &mut self.lanes[shard]
+    }
+
+    /// Hands the requests of a client to its shard, as far as that admits them.
+    fn ask(&mut self, now: Now, client: usize, out: &mut Vec<Effect>) {
+        let (Some(view), Some(conn)) = (&self.view, self.connections.get_mut(&client)) else {
+            return;
+        };
+        let shard = client % self.lanes.len();
+        let Lane { throttle, permits, inbox, .. } = &mut self.lanes[shard];
+        while let Some(next) = conn.pipeline.next_admitted(throttle, client as u64, now.mono, view)
+        {
+            match next {
+                Admitted::Start(RequestSlot { call, slot }, request, permit) => {
+                    let ticket = ticket(client, call, slot);
+                    permits.insert(ticket.0, permit);
+                    inbox.push_back(Input::Client { ticket, request });
+                    out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
+                }
+                Admitted::Refused => {}
+                Admitted::Wait => break,
+            }
         }
     }
 
@@ -810,6 +840,10 @@ impl Running {
         out: &mut Vec<Effect>,
     ) {
         let (client, call, slot) = unticket(ticket);
+        let lane = self.lane_of(client);
+        if let Some(permit) = lane.permits.remove(&ticket.0) {
+            lane.throttle.finish(permit, now.mono, &reply);
+        }
         let Some(conn) = self.connections.get_mut(&client) else { return };
         conn.pipeline.on_reply(RequestSlot { call, slot }, reply);
         self.serve(now, client, setup, out);
@@ -832,7 +866,7 @@ impl Running {
     /// Submits and answers a client's calls. An answer may end a pause in the decoding.
     fn serve(&mut self, now: Now, client: usize, setup: &Setup, out: &mut Vec<Effect>) {
         loop {
-            self.ask(client, out);
+            self.ask(now, client, out);
             self.flush(now, client, setup, out);
             if !self.decode(now, client) {
                 return;
