@@ -19,7 +19,7 @@ pub(super) struct Coverage {
     pub(super) goal: PartitionClock,
     /// The join of the clocks that owners have sent.
     pub(super) known: PartitionClock,
-    covered_by: BTreeSet<NodeId>,
+    pub(super) covered_by: BTreeSet<NodeId>,
     /// The other owners that had no room at their last answer.
     full: BTreeSet<NodeId>,
     /// When the owners that do not cover the goal are asked for their clocks.

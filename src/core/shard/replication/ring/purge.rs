@@ -296,6 +296,10 @@ mod tests {
         clock
     }
 
+    fn with_room(node: NodeId, clock: &PartitionClock) -> OwnerClock<'_> {
+        OwnerClock { node, clock, is_full: false }
+    }
+
     fn value(actor: u64, seq: u64) -> Object {
         let entry = Entry::register(Dot { actor: Actor(actor), seq }, Hlc::default(), Bytes::new());
         Object { entries: vec![entry], ..Object::default() }
@@ -317,16 +321,16 @@ mod tests {
     fn only_events_that_no_owner_knows_are_waived_and_their_values_are_kept() {
         let (first, second) = (NodeId([1; 16]), NodeId([2; 16]));
         let mut leftover = Leftover::of(clock(&[(1, 5), (2, 1)]), None);
-        leftover.on_clock(first, &clock(&[(1, 4)]), 2);
-        leftover.on_clock(second, &clock(&[(1, 5)]), 2);
-        leftover.on_clock(first, &clock(&[(1, 4)]), 2);
+        leftover.on_clock(with_room(first, &clock(&[(1, 4)])), 2);
+        leftover.on_clock(with_room(second, &clock(&[(1, 5)])), 2);
+        leftover.on_clock(with_room(first, &clock(&[(1, 4)])), 2);
         assert_eq!(leftover.coverage.covered_by, [second].into());
-        leftover.on_clock(first, &clock(&[(1, 5)]), 2);
+        leftover.on_clock(with_room(first, &clock(&[(1, 5)])), 2);
         assert_eq!(leftover.coverage.covered_by.len(), 2);
         assert!(leftover.needs(&value(2, 1)) && !leftover.needs(&value(1, 5)));
 
         leftover.restart(Mono(0));
-        leftover.on_clock(first, &clock(&[(1, 5)]), 2);
+        leftover.on_clock(with_room(first, &clock(&[(1, 5)])), 2);
         assert!(leftover.coverage.covered_by.is_empty());
     }
 }
