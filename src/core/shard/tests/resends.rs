@@ -23,6 +23,15 @@ fn pass(world: &mut World, ms: u64) {
     world.run_until(world.now.mono.plus_ms(ms));
 }
 
+/// A cluster that has finished starting, whose nodes need `cost_us` for each message.
+fn busy_world(nodes: usize, cost_us: u64) -> World {
+    let mut world = World::new(1, nodes, 1, 3, 256, FAULTS);
+    world.run();
+    world.sent.clear();
+    world.nodes.iter_mut().for_each(|node| node.message_cost_us = cost_us);
+    world
+}
+
 /// Sends a burst of requests through node 0, all of which must succeed.
 fn burst(world: &mut World, request: impl Fn(usize) -> Request) {
     let tickets: Vec<_> = (0..KEYS).map(|number| world.ask(0, 0, request(number))).collect();
@@ -42,8 +51,7 @@ fn sent(world: &World, kind: &str) -> u64 {
 /// `cost_us` for each message.
 fn assert_no_storm(nodes: usize, cost_us: u64, kind: &str, request: impl Fn(usize) -> Request) {
     let [idle, busy] = [0, cost_us].map(|cost_us| {
-        let mut world = World::new(1, nodes, 1, 3, 256, FAULTS);
-        world.nodes.iter_mut().for_each(|node| node.message_cost_us = cost_us);
+        let mut world = busy_world(nodes, cost_us);
         burst(&mut world, &request);
         pass(&mut world, 1_000);
         sent(&world, kind)
@@ -67,6 +75,18 @@ fn reads_do_not_fail_over_from_one_busy_replica_to_another() {
 }
 
 #[test]
+fn a_starting_node_asks_a_busy_one_only_once_how_far_its_logs_are() {
+    let [idle, busy] = [0, 1_000].map(|cost_us| {
+        let mut world = busy_world(3, cost_us);
+        world.crash(0);
+        world.restart(0);
+        pass(&mut world, 1_000);
+        sent(&world, "other")
+    });
+    assert!(idle > 0 && busy == idle, "{busy} questions when busy, and {idle} when idle");
+}
+
+#[test]
 fn no_hint_is_written_for_a_busy_replica() {
     assert_no_storm(5, 2_000, "hint", |it| Request { level: Consistency::Sloppy, ..set(it) });
 }
@@ -80,7 +100,7 @@ fn anti_entropy_does_not_push_what_a_slow_replica_is_still_receiving() {
         pass(&mut world, 20);
     }
     world.run();
-    assert_eq!(world.nodes[0].units[0].shard.counters().synced, 0);
+    assert_eq!([0, 1].map(|node| world.nodes[node].units[0].shard.counters().synced), [0, 0]);
     assert_eq!(world.table(2, &key(599)).holds(&key(599)).entries.len(), 1);
 }
 
@@ -103,8 +123,7 @@ fn silent_replicas_are_probed_by_a_few_logs_and_all_go_on_when_they_answer() {
 
 #[test]
 fn a_busy_leader_that_freezes_is_replaced_within_the_timeout() {
-    let mut world = World::new(1, 3, 1, 3, 256, FAULTS);
-    world.nodes.iter_mut().for_each(|node| node.message_cost_us = 1_000);
+    let mut world = busy_world(3, 1_000);
     burst(&mut world, increment);
     pass(&mut world, 200);
     world.cut.extend([(0, 1), (1, 2)]);

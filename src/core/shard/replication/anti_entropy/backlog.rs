@@ -3,6 +3,7 @@
 //! A write is done when a quorum has it, so the slowest replica can fall seconds behind without
 //! losing anything. Pushing those writes again would only slow it further. Its late
 //! acknowledgements show where it is: operations are numbered in order, so each names its round.
+//! A node that did not send those writes goes by how long the replica takes to return its clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +12,7 @@ use crate::shard::calls::OperationId;
 use crate::time::Mono;
 
 /// The longest backlog that can be measured, in rounds.
-const ROUNDS_MAX: usize = 64;
+const ROUNDS_MAX: u8 = 64;
 /// A replica that acknowledges nothing for so many milliseconds is receiving nothing more.
 const SILENCE_MS: u64 = 1_000;
 
@@ -23,9 +24,33 @@ pub(crate) struct Backlogs {
     acks: BTreeMap<NodeId, (OperationId, Mono)>,
 }
 
+/// How long one replica of a partition takes to answer a clock with its own.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClockDelay {
+    /// The round of the oldest unanswered question.
+    asked: Option<u32>,
+    /// The rounds that the last answer took.
+    last: u32,
+}
+
+impl ClockDelay {
+    pub(super) fn on_question(&mut self, round: u32) {
+        self.asked.get_or_insert(round);
+    }
+
+    /// Returns by how many rounds a clock that has just arrived may be out of date.
+    pub(super) fn on_clock(&mut self, round: u32, is_answer: bool) -> u32 {
+        let waited = self.asked.map_or(0, |asked| round - asked).min(ROUNDS_MAX.into());
+        if is_answer && self.asked.take().is_some() {
+            self.last = waited;
+        }
+        self.last.max(waited)
+    }
+}
+
 impl Backlogs {
     pub(super) fn begin_round(&mut self, last: OperationId, now: Mono) {
-        self.rounds.truncate(ROUNDS_MAX - 1);
+        self.rounds.truncate(usize::from(ROUNDS_MAX) - 1);
         self.rounds.push_front(last);
         self.acks.retain(|_, (_, at)| now.ms_since(*at) < SILENCE_MS);
     }

@@ -42,7 +42,7 @@ use crate::shard::replica::repairs::ROUND_MS;
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
-use backlog::Backlogs;
+use backlog::{Backlogs, ClockDelay};
 use digests::OwnDigest;
 pub(crate) use key_compare::KeyCompareOp;
 use key_compare::Scope;
@@ -156,6 +156,7 @@ pub struct Divergence {
 struct PeerState {
     /// When they last compared their clocks.
     compared: Option<Mono>,
+    clock_delay: ClockDelay,
     /// The event count at which the two were found equal.
     equal: Option<u64>,
     /// When they were last found equal, in milliseconds since the Unix epoch; 0 means never.
@@ -419,11 +420,14 @@ impl AntiEntropy {
                     || owned.stability.awaits(member)
                 {
                     peer_state.due.get_or_insert(cx.now.mono.plus_ms(GOSSIP_MS));
-                    different.push(pair);
+                    if cx.view.reaches(node) {
+                        different.push(pair);
+                    } else {
+                        peer_state.clock_delay = ClockDelay::default();
+                    }
                 }
             }
         }
-        different.retain(|(_, node)| cx.view.reaches(*node));
         different
     }
 
@@ -481,6 +485,7 @@ impl AntiEntropy {
         }
         peer_state.agreed_retirement = agreed;
         peer_state.due = None;
+        peer_state.clock_delay = ClockDelay::default();
         peer_state.is_rebuilding = false;
         peer_state.remote = Remote::default();
     }
@@ -491,7 +496,11 @@ impl AntiEntropy {
         let Some(owned) = cx.partitions.owned(partition) else { return };
         let clock = owned.may(Duty::BeSource).then(|| owned.clock().clone());
         let depends_on = owned.newest();
-        self.pairs.entry((partition, node)).or_default().compared = Some(cx.now.mono);
+        let peer_state = self.pairs.entry(pair).or_default();
+        peer_state.compared = Some(cx.now.mono);
+        if wants_answer {
+            peer_state.clock_delay.on_question(cx.partitions.round);
+        }
         let message = Message::ClockSummary { partition, clock, wants_answer };
         cx.send(depends_on, node, message);
     }
@@ -512,8 +521,6 @@ impl AntiEntropy {
             self.compare_retirements(cx, (partition, from), theirs);
         }
         let is_remote = !cx.view.is_near(from);
-        let settled =
-            settled_round(cx, partition).saturating_sub(self.backlogs.rounds_behind(from));
         let Some(owned) = cx.partitions.owned_mut(partition) else { return };
         let (is_ready, events) = (owned.may(Duty::BeSource), owned.clock().events());
         let pair = (partition, from);
@@ -523,6 +530,8 @@ impl AntiEntropy {
             self.send_clock(cx, pair, false);
         }
         let peer_state = self.pairs.entry(pair).or_default();
+        let delay = peer_state.clock_delay.on_clock(cx.partitions.round, !wants_answer);
+        let settled = settled_round(cx, partition, delay.max(self.backlogs.rounds_behind(from)));
         peer_state.is_rebuilding = theirs.is_none();
         let Some(theirs) = theirs.filter(|_| is_ready) else {
             // A rebuilding replica restarts the exchange when it has finished.
@@ -579,11 +588,12 @@ impl AntiEntropy {
     }
 }
 
-/// The newest round whose events are no longer on their way to any holder of the partition.
-fn settled_round(cx: &Context<'_>, partition: PartitionId) -> u32 {
+/// The newest round whose events are no longer on their way to a holder of the partition that is so
+/// many rounds `behind`.
+fn settled_round(cx: &Context<'_>, partition: PartitionId, behind: u32) -> u32 {
     let distance_ms = cx.latency.round_trips.farthest_ms(cx.view.holders(partition));
     let distance = u32::try_from(distance_ms.div_ceil(ROUND_MS)).expect("round trips are bounded");
-    cx.partitions.round.saturating_sub(SETTLED_ROUNDS + distance)
+    cx.partitions.round.saturating_sub(SETTLED_ROUNDS + distance + behind)
 }
 
 /// How many requested comparisons may run at once. Between sites they mostly wait for the network.

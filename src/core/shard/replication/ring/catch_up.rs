@@ -70,7 +70,11 @@ impl Ring {
             return;
         }
         let log = self.catch_ups.logs.entry(id).or_default();
-        log.heard.insert(from);
+        if log.heard.insert(from) && !log.is_current {
+            // Answers are still arriving, so the other questions are probably not lost.
+            let pause_ends = cx.now.mono.plus_ms(PAUSE_MS_MIN);
+            self.catch_ups.next_question = self.catch_ups.next_question.max(pause_ends);
+        }
         if owned.clock().log_position() >= theirs.log_position() {
             log.goals.remove(&from);
         } else {
