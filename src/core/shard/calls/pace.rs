@@ -7,9 +7,10 @@
 //!    Links deliver in order, so no request is late while earlier ones are still being answered.
 //! 2. That delay halves every [`HALF_LIFE_MS`], so a node that stops answering soon has no excuse.
 //! 3. A shard whose own timers run late excuses all nodes, because their answers may be unread.
+//!    So does a run of slow answers from any nodes, until the next prompt one.
 //! 4. A node that has answered nothing sent since is probed with a few repeats, not with all.
 //!
-//! Prompt answers leave no trace, so an idle cluster runs on the plain timeouts. Delays exclude the
+//! Prompt answers add no delay, so an idle cluster runs on the plain timeouts. Delays exclude the
 //! round trip to another site.
 
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ const SICK_FACTOR: u64 = 4;
 /// The interval at which a postponed timer is checked again, in milliseconds.
 const RECHECK_MS: u64 = 50;
 /// The repeats that a silent node is sent in that interval.
-const PROBES_MAX: u32 = 8;
+const PROBES_MAX: u32 = 2;
 
 /// What a node was asked for. Each kind has its own delay: a write takes longer when a message of
 /// the log is lost, and that must not postpone the repeat of such messages.
@@ -50,6 +51,8 @@ pub(crate) enum Work {
 pub(crate) struct Pace {
     nodes: BTreeMap<NodeId, NodePace>,
     own: Peak,
+    /// The last answer of another node, for each kind of [`Work`].
+    latest: [Peak; 3],
 }
 
 #[derive(Debug, Default)]
@@ -73,11 +76,18 @@ impl Pace {
     /// Records an answer that the distance alone would have allowed at `earliest`.
     #[inline]
     pub(super) fn on_answer(&mut self, work: Work, node: NodeId, earliest: Mono, now: Mono) {
-        if !is_prompt(earliest, now) {
-            let peak = &mut self.nodes.entry(node).or_default().delays[work as usize];
-            let limit_ms = (2 * peak.get(now) + GROWTH_MS).min(DELAY_MS_MAX);
-            peak.raise(now.ms_since(earliest).min(limit_ms), now);
+        let latest = &mut self.latest[work as usize];
+        if is_prompt(earliest, now) {
+            latest.ms = 0;
+        } else {
+            *latest = Peak { ms: latest.limit(now.ms_since(earliest), now), at: now };
+            self.raise(work, node, earliest, now);
         }
+    }
+
+    fn raise(&mut self, work: Work, node: NodeId, earliest: Mono, now: Mono) {
+        let peak = &mut self.nodes.entry(node).or_default().delays[work as usize];
+        peak.raise(peak.limit(now.ms_since(earliest), now), now);
     }
 
     /// Records that a timer which was `due` runs only `now`.
@@ -94,6 +104,11 @@ impl Peak {
         self.ms >> (now.ms_since(self.at) / HALF_LIFE_MS).min(63)
     }
 
+    /// How much of a new measurement counts.
+    fn limit(self, ms: u64, now: Mono) -> u64 {
+        ms.min(2 * self.get(now) + GROWTH_MS).min(DELAY_MS_MAX)
+    }
+
     fn raise(&mut self, ms: u64, now: Mono) {
         if ms >= self.get(now) {
             *self = Self { ms, at: now };
@@ -106,9 +121,13 @@ impl Context<'_> {
     /// may be to any of them, pass the last time.
     #[inline]
     pub(crate) fn time_answer(&mut self, work: Work, node: NodeId, sent: Mono) {
-        if !is_prompt(sent, self.now.mono) {
-            let earliest = self.latency.earliest_answer(node, sent);
-            self.latency.pace.on_answer(work, node, earliest, self.now.mono);
+        let now = self.now.mono;
+        if !self.view.is_me(node) {
+            let earliest =
+                if is_prompt(sent, now) { now } else { self.latency.earliest_answer(node, sent) };
+            self.latency.pace.on_answer(work, node, earliest, now);
+        } else if !is_prompt(sent, now) {
+            self.latency.pace.raise(work, node, sent, now);
         }
         if work == Work::Vote
             && let Some(pace) = self.latency.pace.nodes.get_mut(&node)
@@ -131,7 +150,7 @@ impl Context<'_> {
             Work::Vote => vote,
             Work::Write => write.max(2 * vote).min(DELAY_MS_MAX),
         };
-        delay_ms.max(pace.own.get(now))
+        delay_ms.max(pace.own.get(now)).max(pace.latest[work as usize].get(now))
     }
 
     /// Whether load explains why a node has not answered a request that left at `sent`.

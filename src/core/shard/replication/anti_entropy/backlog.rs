@@ -43,8 +43,9 @@ impl ClockDelay {
         let waited = self.asked.map_or(0, |asked| round - asked).min(ROUNDS_MAX.into());
         if is_answer && self.asked.take().is_some() {
             self.last = waited;
+            return waited;
         }
-        self.last.max(waited)
+        self.last + waited
     }
 }
 

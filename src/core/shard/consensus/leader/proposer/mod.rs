@@ -86,7 +86,7 @@ impl Proposer {
         if let Stage::Campaign(campaign) = &mut self.stage
             && of == self.term.ballot
         {
-            if let Some(polls) = self.broadcaster.polls {
+            if let Some(polls) = self.broadcaster.polls.filter(|it| !it.is_repeated()) {
                 env.cx.time_answer(Work::Vote, from, polls.sent);
             }
             let (_, is_trusted) = promise;

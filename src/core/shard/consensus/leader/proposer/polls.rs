@@ -30,6 +30,11 @@ impl Polls {
         Self { sent: now, unanswered: 0 }
     }
 
+    /// Whether an answer may also be to an earlier request than the last.
+    pub(super) fn is_repeated(self) -> bool {
+        self.unanswered > 0
+    }
+
     /// Decides whether a poll that is due leaves now, and records it if so. It `is_news` if the
     /// last broadcast left a replica out.
     pub(super) fn try_send(
@@ -51,7 +56,9 @@ impl Polls {
         }
         let interval_ms = POLL_MS << (self.unanswered / POLLS_PER_DOUBLING).min(DOUBLINGS_MAX);
         let may_send = env.now().ms_since(self.sent) >= interval_ms
-            && silent.iter().any(|&node| env.cx.may_repeat(node, self.sent));
+            && silent.iter().any(|&node| {
+                !env.cx.is_busy(Work::Vote, node, self.sent) && env.cx.may_repeat(node, self.sent)
+            });
         if may_send {
             *self = Self { sent: env.now(), unanswered: self.unanswered + 1 };
         }
