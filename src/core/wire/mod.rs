@@ -232,11 +232,21 @@ impl Connection {
     /// Appends a published message, between two answers. The scope is checked for each, because a
     /// subscription outlives an AUTH and a reload of the tokens.
     pub fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
-        if let Codec::Resp(decoder) = &self.codec
-            && self.session.access.scope().is_none_or(|it| delivery.is_in(it))
-        {
-            decoder.put_message(delivery, out);
+        if let Some(end) = self.put_message_head(delivery, out) {
+            out.extend_from_slice(&delivery.message);
+            out.extend_from_slice(end);
         }
+    }
+
+    /// Writes what precedes the body of a published message, and returns what must follow it.
+    /// `None` = the connection may not receive the message.
+    pub fn put_message_head(&self, delivery: &Delivery, out: &mut BytesMut) -> Option<&[u8]> {
+        let Codec::Resp(decoder) = &self.codec else { return None };
+        if self.session.access.scope().is_some_and(|it| !delivery.is_in(it)) {
+            return None;
+        }
+        decoder.put_message_head(delivery, out);
+        Some(b"\r\n")
     }
 
     /// Whether the decoder is in the middle of a request and awaits the rest.

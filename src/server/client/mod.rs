@@ -9,6 +9,7 @@
 pub(super) mod admission;
 mod buffer;
 pub(super) mod large_writes;
+mod output;
 pub(super) mod per_address;
 pub(super) mod reaper;
 pub(super) mod reject;
@@ -26,14 +27,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Buf as _;
 use peerage_core::api::{Fault, Reply, Request, Tokens};
 use peerage_core::cluster::View;
 use peerage_core::limits::{
     BLOCKED_INPUT_BYTES_MAX, CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX,
-    PRESSURE_READ_BYTES, SUBSCRIBER_BYTES_MAX, UNAUTHENTICATED_REPLY_BYTES_MAX,
+    PRESSURE_READ_BYTES, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
-use peerage_core::redis::pubsub::{Change, Delivery};
+use peerage_core::redis::pubsub::Change;
 use peerage_core::shard::Direct;
 use peerage_core::time::Mono;
 use peerage_core::wire::stats::RequestCounters;
@@ -44,6 +44,7 @@ use peerage_core::wire::{
 
 use buffer::Buffer;
 use large_writes::{COPIES, InFlight};
+use output::Output;
 use timeouts::Activity;
 
 /// The in-flight requests that a connection is always allowed, however large its replies.
@@ -65,7 +66,7 @@ const PIPELINE_BYTES: usize = 4 * 1024;
 pub(crate) struct Client {
     codec: wire::Connection,
     incoming: Buffer,
-    outgoing: Buffer,
+    outgoing: Output,
     pipeline: Pipeline,
     /// In-flight requests: the call, slot and permit of each; `None` = already answered.
     requests: VecDeque<Option<(RequestSlot, Permit)>>,
@@ -160,7 +161,7 @@ impl Client {
         Self {
             codec: wire::Connection::new(value_bytes_max).with_tokens(tokens),
             incoming: Buffer::default(),
-            outgoing: Buffer::default(),
+            outgoing: Output::default(),
             pipeline: Pipeline::new(0),
             requests: VecDeque::new(),
             first_request,
@@ -434,15 +435,6 @@ impl Client {
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
     }
 
-    /// Queues a published message. Returns `false` if the client is too far behind for that.
-    pub(crate) fn on_message(&mut self, delivery: &Delivery) -> bool {
-        let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
-        if has_room && !self.closing && self.codec.is_authenticated() {
-            self.codec.put_message(delivery, self.outgoing.edit());
-        }
-        has_room
-    }
-
     /// The subscriptions that it has confirmed or ended since the last call.
     pub(crate) fn take_subscription_changes(&mut self) -> Vec<Change> {
         self.codec.take_subscription_changes()
@@ -582,14 +574,13 @@ impl Client {
         mut write: impl FnMut(&[u8]) -> io::Result<usize>,
     ) -> io::Result<()> {
         while !self.outgoing.is_empty() {
-            match write(&self.outgoing) {
+            match self.outgoing.write_to(&mut write) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     self.sent_bytes += written as u64;
                     if self.reader != Reader::Overflowed {
                         self.reader = Reader::Reading;
                     }
-                    self.outgoing.edit().advance(written);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

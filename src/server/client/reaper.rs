@@ -140,7 +140,7 @@ fn settle(shell: &Shell, slot: u32, socket: &ClientSocket) {
 /// Whether a client is stalled while holding significant memory. Closing one that holds almost none
 /// would not help.
 fn is_evictable(shell: &Shell, slot: u32, socket: &ClientSocket, now: Mono) -> bool {
-    socket.kept.get() > PRESSURE_READ_BYTES
+    socket.pinned_bytes() > PRESSURE_READ_BYTES
         && socket.watch.borrow().is_stalled(now)
         && !shell.waits_its_turn(socket, now)
         && !shell.uses_its_turn(slot, now)
@@ -153,7 +153,7 @@ fn relieve_pressure(
     mut stalled_clients: Vec<(u32, Rc<ClientSocket>)>,
     timeouts: Timeouts,
 ) {
-    stalled_clients.order_by_key(|(_, socket)| Reverse(socket.kept.get()));
+    stalled_clients.order_by_key(|(_, socket)| Reverse(socket.pinned_bytes()));
     let now = shell.shared.clock.mono();
     for (slot, socket) in stalled_clients {
         if !shell.is_under_pressure() {
@@ -178,6 +178,7 @@ fn relieve_pressure(
                 shell.settle(shell.shared.clock.now(), slot, &socket);
             }
             shell.shared.stats.metrics.connections_pressed_out.increment();
+            socket.client.borrow_mut().outgoing.abandon();
             shell.release_client_memory(&socket);
             end(&socket);
         }

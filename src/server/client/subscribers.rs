@@ -1,14 +1,27 @@
 //! Passes subscriptions from a thread's connections to its shard, and messages back.
 //!
-//! A publisher never waits for a subscriber. One that falls too far behind is disconnected, so that
-//! it knows that it has missed messages.
+//! The subscribers of a thread share one copy of a message. A publisher waits for other nodes, but
+//! never for a subscriber. One that falls too far behind, or whose node has missed messages, is
+//! disconnected, so that it knows of the gap.
 
+use std::cmp::Reverse;
+use std::rc::Rc;
+
+use peerage_core::limits::SUBSCRIBER_BYTES_MAX;
+use peerage_core::ordering::OrderBy;
 use peerage_core::redis::pubsub::{Change, Delivery, Subscriber};
+use peerage_core::time::Mono;
 use peerage_core::turn::Worker;
 
+use super::Client;
+use super::output::Body;
 use super::socket::ClientSocket;
 use crate::log_target::log;
+use crate::peer::publications;
 use crate::threads::shard::Shell;
+
+/// A shorter message is copied for each subscriber, which costs about as much as sharing it.
+const SHARED_BYTES_MIN: usize = 64;
 
 impl Shell {
     /// Records the subscriptions that a connection has just confirmed or ended.
@@ -27,31 +40,114 @@ impl Shell {
         }
     }
 
-    /// Queues published messages, and lists their subscribers in `touched`.
-    pub(crate) fn deliver_messages(&self, deliveries: &[Delivery], touched: &mut Vec<u32>) {
+    /// Queues the published messages of a turn, and lists their subscribers in `touched`. Returns
+    /// the number of publications that other nodes should get.
+    pub(crate) fn deliver_messages(&self, worker: &mut Worker, touched: &mut Vec<u32>) -> u64 {
+        // A message has one delivery for its channel, and one for each pattern that matches.
+        let is_same =
+            |one: &Delivery, next: &Delivery| std::ptr::eq(&one.message[..], &next.message[..]);
+        for deliveries in worker.take_deliveries().chunk_by(is_same) {
+            self.deliver_message(worker, deliveries, touched);
+        }
+        let publishing = worker.take_publishing();
+        if publishing.has_dropped {
+            publications::report_gap(&self.shared, 0);
+        }
+        publishing.count + u64::from(publishing.has_dropped)
+    }
+
+    fn deliver_message(&self, worker: &Worker, deliveries: &[Delivery], touched: &mut Vec<u32>) {
+        let message = &deliveries[0].message;
+        let body = (message.len() >= SHARED_BYTES_MIN).then(|| Body::new(message, &self.kept));
+        let mut has_memory = true;
         for delivery in deliveries {
-            for &Subscriber(slot) in &delivery.subscribers {
-                let Some(socket) = self.socket(slot).filter(|it| !it.broken.get()) else {
-                    continue;
-                };
-                self.deliver_message(&socket, delivery);
-                socket.mark_touched(slot, touched);
+            for &subscriber in &delivery.subscribers {
+                let Some(socket) = self.subscriber(subscriber) else { continue };
+                has_memory = !self.is_full(0) || has_memory && self.free_memory(worker);
+                if has_memory && socket.client.borrow_mut().on_message(delivery, body.as_ref()) {
+                    self.update_client_memory(&socket);
+                    socket.mark_touched(subscriber.0, touched);
+                } else if !socket.broken.get() {
+                    self.disconnect_for_memory(&socket);
+                }
             }
         }
     }
 
-    fn deliver_message(&self, socket: &ClientSocket, delivery: &Delivery) {
-        let is_queued = !self.is_full(delivery.message.len())
-            && socket.client.borrow_mut().on_message(delivery);
-        if is_queued {
-            return self.update_client_memory(socket);
+    /// Disconnects the subscribers that are furthest behind. Returns whether that made room.
+    fn free_memory(&self, worker: &Worker) -> bool {
+        let unread = |socket: &Rc<ClientSocket>| socket.client.borrow().outgoing.len();
+        let mut behind: Vec<_> = self.subscribers(worker).filter(|it| unread(it) > 0).collect();
+        behind.order_by_key(|socket| Reverse(unread(socket)));
+        for socket in behind.iter().take_while(|_| self.is_full(0)) {
+            self.disconnect_for_memory(socket);
         }
+        !self.is_full(0)
+    }
+
+    /// Disconnects the subscribers whose connections were open at this time.
+    pub(crate) fn on_messages_missed(&self, worker: &mut Worker, at: Mono) {
+        self.pass_subscriptions(worker);
+        let affected: Vec<_> = self.subscribers(worker).filter(|it| it.opened <= at).collect();
+        for socket in &affected {
+            self.disconnect(socket);
+        }
+        if !affected.is_empty() {
+            log!(WARN,
+                node = %self.shared.name, count = affected.len(),
+                "disconnected subscribers, because published messages may not have reached them"
+            );
+        }
+    }
+
+    fn subscribers(&self, worker: &Worker) -> impl Iterator<Item = Rc<ClientSocket>> {
+        worker.subscribers().into_iter().filter_map(|subscriber| self.subscriber(subscriber))
+    }
+
+    fn subscriber(&self, Subscriber(slot): Subscriber) -> Option<Rc<ClientSocket>> {
+        self.socket(slot).filter(|socket| !socket.broken.get())
+    }
+
+    fn disconnect_for_memory(&self, socket: &ClientSocket) {
         log!(WARN,
             node = %self.shared.name,
             "disconnected a subscriber, because too many messages were waiting to be read"
         );
         self.shared.stats.metrics.connections_pressed_out.increment();
+        self.disconnect(socket);
+    }
+
+    fn disconnect(&self, socket: &ClientSocket) {
+        socket.client.borrow_mut().close();
+        socket.client.borrow_mut().outgoing.abandon();
+        self.update_client_memory(socket);
         socket.broken.set(true);
         socket.wakeup.notify_one();
+    }
+}
+
+impl ClientSocket {
+    /// Its own memory, and the shared messages that it has not sent yet.
+    pub(super) fn pinned_bytes(&self) -> usize {
+        self.kept.get() + self.client.borrow().outgoing.shared_bytes()
+    }
+}
+
+impl Client {
+    /// Queues a published message. Returns `false` if the client is too far behind for that.
+    fn on_message(&mut self, delivery: &Delivery, body: Option<&Rc<Body>>) -> bool {
+        let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
+        if has_room
+            && !self.closing
+            && self.codec.is_authenticated()
+            && let Some(end) = self.codec.put_message_head(delivery, self.outgoing.edit())
+        {
+            match body {
+                Some(body) => self.outgoing.share(body),
+                None => self.outgoing.edit().extend_from_slice(&delivery.message),
+            }
+            self.outgoing.edit().extend_from_slice(end);
+        }
+        has_room
     }
 }

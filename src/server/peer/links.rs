@@ -1,36 +1,43 @@
 //! Established peer links: outgoing frame queues, and dispatch of incoming frames.
 //!
 //! A pair of nodes has one control link, owned by the control threads, and a few data links, each
-//! owned by one shard thread and shared by all. Delivery is best effort: a message is dropped if
-//! there is no link or its queue is full, and the request then times out. A malformed frame or a
-//! checksum mismatch closes the link. A link to another site compresses what it sends.
+//! owned by one shard thread and shared by all. A long queue slows down the node's clients
+//! (`queue.rs`). A message is dropped only if there is no link or the peer is far behind. A
+//! malformed frame or a checksum mismatch closes the link. A link to another site compresses what
+//! it sends.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::Hello;
-use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, LINK_QUEUE_BYTES_MAX};
+use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::shard::{Message, ShardId};
+use peerage_core::time::Mono;
 use peerage_core::wire::SiteTraffic;
-use peerage_core::wire::peer::{self, Frame};
+use peerage_core::wire::peer::{self, Frame, Published};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, sleep, timeout};
 
 use super::delay::Delayed;
+use super::publications::{self, Count, Publications};
+use super::queue::Queue;
 use crate::log_target::log;
-use crate::metrics::{Counter, Metrics};
+use crate::metrics::Counter;
+use crate::os::clock::Clock;
 use crate::shared::Shared;
 use crate::threads::control::ControlMail;
 use crate::threads::shard::Mail;
 use crate::tls::{Detached, Stream};
 use crate::usage::PeerUsage;
 
+/// The weight of a shard's mailbox at which data links pause. A control link goes on for longer.
+const MAILBOX_BYTES: usize = INBOX_BYTES_MAX / 8;
 /// The minimum weight of a message in an inbox, so that the byte limit also bounds the message
 /// count.
 const MESSAGE_WEIGHT_MIN: usize = INBOX_BYTES_MAX / INBOX_INPUTS_MAX;
@@ -41,6 +48,14 @@ const WRITE_PARTS_MAX: usize = 64;
 /// The read timeout of a control link. Control planes send several messages a second, and after a
 /// network partition heals, TCP's backoff could delay recovery for minutes.
 const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How often a paused reader looks whether its shard has caught up.
+const PAUSE: Duration = Duration::from_millis(1);
+/// Reasons to close a link whose peer may still be running.
+const SILENCE: &str = "silence";
+const CUT: &str = "cut";
+/// The errors with which the kernel gives up on a silent peer.
+const UNANSWERED: [io::ErrorKind; 3] =
+    [io::ErrorKind::TimedOut, io::ErrorKind::HostUnreachable, io::ErrorKind::NetworkUnreachable];
 
 /// The sending side of a link.
 #[derive(Debug)]
@@ -74,12 +89,6 @@ pub(crate) struct Link {
     closing: Notify,
 }
 
-#[derive(Debug, Default)]
-struct Queue {
-    chunks: Vec<Bytes>,
-    bytes: usize,
-}
-
 /// A link with its socket, on the way to the thread that serves it.
 #[derive(Debug)]
 pub(crate) struct LinkSocket {
@@ -95,6 +104,10 @@ pub(crate) struct Peers {
     links: Mutex<BTreeMap<NodeId, PeerLinks>>,
     /// The messages that shards have sent to other nodes.
     pub(crate) messages: Counter,
+    /// Whether some queue may be long, and the clock of the times in the queues.
+    has_long_queue: AtomicBool,
+    clock: OnceLock<Clock>,
+    pub(super) publications: Publications,
 }
 
 /// The links to one node.
@@ -106,14 +119,33 @@ pub(crate) struct PeerLinks {
 
 /// The messages of one turn for other nodes, encoded.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing(BTreeMap<NodeId, (BytesMut, u64)>);
+pub(crate) struct Outgoing {
+    chunks: BTreeMap<NodeId, Chunk>,
+    /// The publications of the turn, which every node should get.
+    published: u64,
+}
+
+#[derive(Debug, Default)]
+struct Chunk {
+    frames: BytesMut,
+    messages: u64,
+    publications: u64,
+}
 
 impl Outgoing {
+    pub(crate) fn new(published: u64) -> Self {
+        Self { chunks: BTreeMap::new(), published }
+    }
+
     /// Adds a message for `to`.
     pub(crate) fn add(&mut self, to: NodeId, message: Message) {
-        let (bytes, count) = self.0.entry(to).or_default();
-        match peer::encode(&Frame::Shard(message.into()), bytes) {
-            Ok(()) => *count += 1,
+        let chunk = self.chunks.entry(to).or_default();
+        let is_publication = self.published > 0 && message.is_publication();
+        match peer::encode(&Frame::Shard(message.into()), &mut chunk.frames) {
+            Ok(()) => {
+                chunk.messages += 1;
+                chunk.publications += u64::from(is_publication);
+            }
             // Request limits should keep every message below the frame limit.
             Err(error) => log!(ERROR, %error, "a message was dropped"),
         }
@@ -122,14 +154,41 @@ impl Outgoing {
 
 impl Peers {
     /// Queues the messages of one turn of a shard.
-    pub(crate) fn send(&self, shard: ShardId, outgoing: Outgoing, metrics: &Metrics) {
-        for (node, (bytes, count)) in outgoing.0 {
+    pub(crate) fn send(&self, shared: &Shared, shard: ShardId, outgoing: Outgoing) {
+        let (Outgoing { chunks, published }, now) = (outgoing, shared.clock.mono());
+        let before = if published > 0 { self.publications.own(shard) } else { Count::default() };
+        let total = before.total + published;
+        for (node, Chunk { frames, messages, publications }) in chunks {
             let link = self.with(node, |links| links.lane_of(shard)).flatten();
-            self.messages.add(count);
-            if !link.is_some_and(|link| link.push(bytes.freeze())) {
-                metrics.messages_dropped.add(count);
+            let count = (publications > 0).then(|| {
+                let last = if publications < published { now } else { before.last };
+                Count { total: total - publications, last }.frame(now, shard, true)
+            });
+            self.messages.add(messages);
+            if !link.is_some_and(|link| link.push_data(shared, now, count, frames.freeze())) {
+                shared.stats.metrics.messages_dropped.add(messages);
             }
         }
+        if published > 0 {
+            self.publications.set_own(shard, Count { total, last: now });
+        }
+    }
+
+    /// Whether new writes should wait for a link. Nothing announces the end of that.
+    #[inline]
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.has_long_queue.load(Ordering::Relaxed) && self.review_queues()
+    }
+
+    #[cold]
+    fn review_queues(&self) -> bool {
+        let Some(now) = self.clock.get().map(|clock| clock.mono()) else { return false };
+        let pushes_back = self.change(|peers| {
+            peers.values().flat_map(PeerLinks::all).any(|link| link.queue().pushes_back(now))
+        });
+        // If this overwrites the flag of a concurrent push, the next push sets it again.
+        self.has_long_queue.store(pushes_back, Ordering::Relaxed);
+        pushes_back
     }
 
     /// The control link to a node.
@@ -177,7 +236,7 @@ impl Peers {
 impl PeerLinks {
     /// The link for the messages of a shard: always the same one while the set of links is the
     /// same. Without a data link the control link carries them.
-    fn lane_of(&self, shard: ShardId) -> Option<Arc<Link>> {
+    pub(super) fn lane_of(&self, shard: ShardId) -> Option<Arc<Link>> {
         let up = self.data.values().flatten();
         let count = up.clone().count();
         if count == 0 {
@@ -222,33 +281,57 @@ impl Link {
         }
     }
 
-    /// Queues whole frames of the newest protocol version, to be sent in that of this link.
-    /// Returns whether they were queued.
+    /// Queues whole control frames of the newest protocol version, ahead of all data. Returns
+    /// whether they were queued.
     pub(crate) fn push(&self, frames: Bytes) -> bool {
-        let is_older = self.protocol < peer::PROTOCOL_MAX;
-        let frames = if is_older { peer::to_version(self.protocol, &frames) } else { frames };
-        if frames.is_empty() {
+        let is_queued = self.prepare(frames).is_some_and(|it| self.queue().push_control(it));
+        self.wakeup.notify_one();
+        is_queued
+    }
+
+    /// The same for data, and for the `count` of the publications before it.
+    pub(super) fn push_data(
+        &self,
+        shared: &Shared,
+        now: Mono,
+        count: Option<Bytes>,
+        frames: Bytes,
+    ) -> bool {
+        let Some(frames) = self.prepare(frames) else { return false };
+        let mut queue = self.queue();
+        if !queue.has_room(now, shared.memory.budget.total) {
             return false;
         }
-        let first = {
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-            let full = queue.bytes + frames.len() > LINK_QUEUE_BYTES_MAX && queue.bytes > 0;
-            if full || self.closed.load(Ordering::Relaxed) {
-                return false;
-            }
-            queue.bytes += frames.len();
-            queue.chunks.push(frames);
-            queue.chunks.len() == 1
-        };
-        if first {
+        let was_idle = queue.bytes() == 0;
+        if let Some(count) = count.filter(|_| self.protocol >= publications::PROTOCOL) {
+            queue.push_data(now, count);
+        }
+        queue.push_data(now, frames);
+        if queue.is_long() {
+            shared.peers.clock.get_or_init(|| shared.clock);
+            shared.peers.has_long_queue.store(true, Ordering::Relaxed);
+        }
+        drop(queue);
+        if was_idle {
             self.wakeup.notify_one();
         }
         true
     }
 
+    /// The frames in the protocol version of this link, if it can send any of them.
+    fn prepare(&self, frames: Bytes) -> Option<Bytes> {
+        let is_older = self.protocol < peer::PROTOCOL_MAX;
+        let frames = if is_older { peer::to_version(self.protocol, &frames) } else { frames };
+        (!frames.is_empty() && !self.is_closed()).then_some(frames)
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Whether everything queued was handed to the socket.
     pub(crate) fn is_flushed(&self) -> bool {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).bytes == 0
+        self.queue().bytes() == 0
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -275,6 +358,14 @@ pub(crate) async fn serve(shared: Arc<Shared>, seat: LinkSocket) {
             pump_frames(&shared, &link, tokio::io::split(stream), received).await
         }
     };
+    if link.lane == peer::Link::Control {
+        let current = shared.peers.control(link.node);
+        let has_restarted = current.is_some_and(|it| it.generation > link.generation);
+        let is_silent = has_restarted || [SILENCE, CUT].contains(&&*reason);
+        if shared.peers.publications.on_link_lost(link.node, is_silent) {
+            publications::report_gap(&shared, 0);
+        }
+    }
     link.close();
     shared.control.post(ControlMail::LinkClosed { link, reason }, 0);
 }
@@ -290,11 +381,12 @@ async fn pump_frames(
     tokio::select! {
         biased;
         () = link.closing.notified() => String::from("replaced by another link"),
-        () = cut(shared, link) => String::from("cut"),
-        reason = read(shared, link, reader, received) => reason,
+        () = cut(shared, link) => String::from(CUT),
         error = shared.links.unless_cut(&shared.name, &link.name, write(link, writer)) => {
             error.to_string()
         }
+        // Last, or a peer that sends without pause would keep its acknowledgements from leaving.
+        reason = read(shared, link, reader, received) => reason,
     }
 }
 
@@ -306,14 +398,15 @@ async fn cut(shared: &Shared, link: &Link) {
 }
 
 async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
+    let mut chunks = Vec::new();
     loop {
-        link.wakeup.notified().await;
-        let mut chunks = {
-            let mut queue = link.queue.lock().unwrap_or_else(PoisonError::into_inner);
-            std::mem::take(&mut queue.chunks)
-        };
-        let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        link.queue().take(&mut chunks);
+        if chunks.is_empty() {
+            link.wakeup.notified().await;
+            continue;
+        }
         if let Some(traffic) = &link.other_site {
+            let bytes: usize = chunks.iter().map(Bytes::len).sum();
             if link.protocol >= 3 {
                 chunks = peer::compress(&chunks);
             }
@@ -324,7 +417,6 @@ async fn write(link: &Link, mut writer: impl AsyncWrite + Unpin) -> io::Error {
                 return error;
             }
         }
-        link.queue.lock().unwrap_or_else(PoisonError::into_inner).bytes -= bytes;
     }
 }
 
@@ -361,6 +453,8 @@ async fn read(
     let mut post = FramesByThread::new(shared, link);
     loop {
         if let Err(reason) = post.take_all(&mut received).await {
+            // The publications before the bad frame are counted as received.
+            post.deliver().await;
             return reason;
         }
         if received.capacity() - received.len() < READ_BYTES / 4 {
@@ -377,9 +471,10 @@ async fn read(
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return String::from("closed by the peer");
             }
+            Ok(Err(error)) if UNANSWERED.contains(&error.kind()) => return String::from(SILENCE),
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return error.to_string(),
-            Err(_) => return String::from("silence"),
+            Err(_) => return String::from(SILENCE),
         }
     }
 }
@@ -390,12 +485,14 @@ struct FramesByThread<'a> {
     link: &'a Link,
     control: Vec<peerage_core::cluster::Message>,
     shards: Vec<(Vec<(NodeId, Message)>, usize)>,
+    /// The number of the last publication on this link.
+    published: Option<Published>,
 }
 
 impl<'a> FramesByThread<'a> {
     fn new(shared: &'a Shared, link: &'a Link) -> Self {
         let shards = shared.shards.iter().map(|_| (Vec::new(), 0)).collect();
-        Self { shared, link, control: Vec::new(), shards }
+        Self { shared, link, control: Vec::new(), shards, published: None }
     }
 
     /// Delivers every complete frame in `received`. An error is the reason to close the link.
@@ -431,7 +528,7 @@ impl<'a> FramesByThread<'a> {
 
     /// Takes the next frame for the core out of `received`, and handles any frames for the shell
     /// before it. It stops at a compressed frame.
-    fn next_frame(&self, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
+    fn next_frame(&mut self, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
         loop {
             if let Some(conditions) = peer::take_conditions(received)? {
                 self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
@@ -439,12 +536,28 @@ impl<'a> FramesByThread<'a> {
                 self.on_locations(&locations);
             } else if let Some(usage) = peer::take_usage(received)? {
                 self.link.usage.on_frame(self.shared, &usage);
+            } else if let Some(published) = peer::take_published(received)? {
+                self.on_published(published);
             } else if peer::is_compressed(received) {
                 return Ok(None);
             } else {
                 return peer::decode(received);
             }
         }
+    }
+
+    fn on_published(&mut self, published: Published) {
+        if self.advance(published) {
+            publications::report_gap(self.shared, published.age_ms);
+        }
+    }
+
+    /// Records a count. Returns whether it is beyond what had arrived before.
+    fn advance(&mut self, published: Published) -> bool {
+        if published.is_in_order {
+            self.published = Some(published);
+        }
+        self.shared.peers.publications.advance((self.link.node, self.link.generation), published)
     }
 
     fn on_locations(&self, locations: &[peer::Location]) {
@@ -466,7 +579,10 @@ impl<'a> FramesByThread<'a> {
         match frame {
             Frame::Cluster(message) => self.control.push(message),
             Frame::Shard(message) => {
-                let message = message.into();
+                let message = Message::from(message);
+                if let Some(last) = self.published.filter(|_| message.is_publication()) {
+                    self.advance(Published { count: last.count.saturating_add(1), ..last });
+                }
                 let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
                 queued.push((self.link.node, message));
                 *weight += bytes.max(MESSAGE_WEIGHT_MIN);
@@ -479,8 +595,9 @@ impl<'a> FramesByThread<'a> {
         Ok(())
     }
 
-    /// Delivers the frames, waiting while an inbox is full. This backpressure fills the peer's send
-    /// queue, and the peer drops what does not fit.
+    /// Delivers the frames, and then waits while one of their shards is behind. That fills the
+    /// peer's send queue, which slows down its clients. The link may end during the wait, so no
+    /// frame is kept until after it.
     async fn deliver(&mut self) {
         if !self.control.is_empty() {
             let messages = std::mem::take(&mut self.control);
@@ -488,11 +605,18 @@ impl<'a> FramesByThread<'a> {
         }
         for (mailbox, (queued, weight)) in self.shared.shards.iter().zip(&mut self.shards) {
             if !queued.is_empty() {
-                mailbox.room(INBOX_BYTES_MAX).await;
-                let weight = std::mem::take(weight);
                 // Preallocate: the next read will bring about as many.
                 let queued = std::mem::replace(queued, Vec::with_capacity(queued.len()));
-                mailbox.post(Mail::Messages(queued), weight);
+                mailbox.post(Mail::Messages(queued), *weight);
+            }
+        }
+        let is_data = self.link.lane != peer::Link::Control;
+        for (mailbox, (_, weight)) in self.shared.shards.iter().zip(&mut self.shards) {
+            if std::mem::take(weight) > 0 {
+                mailbox.room(if is_data { MAILBOX_BYTES } else { INBOX_BYTES_MAX }).await;
+                while is_data && mailbox.is_paused(self.shared.clock) {
+                    sleep(PAUSE).await;
+                }
             }
         }
     }
@@ -523,20 +647,13 @@ mod tests {
     }
 
     #[test]
-    fn a_link_queues_up_to_its_bound_and_nothing_once_it_is_closed() {
-        let full = link(peer::Link::Control);
-        let half = Bytes::from(vec![0; LINK_QUEUE_BYTES_MAX / 2]);
-        assert!(full.is_flushed());
-        assert!(full.push(half.clone()));
-        assert!(full.push(half.clone()));
-        assert!(!full.push(Bytes::from_static(b"x")));
-        assert!(!full.is_flushed());
-        let empty = link(peer::Link::Control);
-        // A frame larger than the limit is still accepted into an empty queue.
-        assert!(empty.push(vec![0; LINK_QUEUE_BYTES_MAX + 1].into()));
-        let closed = link(peer::Link::Control);
-        closed.close();
-        assert!(!closed.push(half));
+    fn a_link_queues_nothing_once_it_is_closed() {
+        let link = link(peer::Link::Control);
+        assert!(link.is_flushed());
+        assert!(link.push("x".into()));
+        assert!(!link.is_flushed());
+        link.close();
+        assert!(!link.push("x".into()));
     }
 
     #[test]

@@ -7,6 +7,8 @@ pub(super) mod link_control;
 pub(super) mod links;
 pub(super) mod locations;
 pub(super) mod pending;
+pub(super) mod publications;
+mod queue;
 pub(super) mod seeds;
 mod transport;
 

@@ -43,7 +43,7 @@ use crate::log_target::log;
 use crate::os::notsent_lowat;
 use crate::peer::links::{Link, Peers};
 use crate::peer::pending::PendingPeers;
-use crate::peer::{handshake, locations, seeds};
+use crate::peer::{handshake, locations, publications, seeds};
 use crate::shared::{Shared, Stage};
 use crate::tls::{Tls, renewal};
 use crate::{Failure, StartError, health, logging, panic, usage};
@@ -176,6 +176,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));
         panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
+        panic::spawn(shared, "the publications", publications::announce(Arc::clone(shared)));
         if let Some(tls) = shared.security.tls.clone() {
             panic::spawn(shared, "the certificates", renewal::watch(tls, shared.name.clone()));
         }

@@ -4,9 +4,13 @@
 //! messages at once.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use peerage_core::time::Mono;
 use tokio::sync::Notify;
+
+use crate::os::clock::Clock;
 
 /// A queue with a single reader, which sleeps until it is notified.
 #[derive(Debug)]
@@ -14,6 +18,8 @@ pub(crate) struct Mailbox<T> {
     waiting: Mutex<Waiting<T>>,
     wakeup: Notify,
     taken: Notify,
+    /// Until when the reader asks links to post nothing; 0 = it does not.
+    paused_until: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -25,7 +31,12 @@ struct Waiting<T> {
 impl<T> Default for Mailbox<T> {
     fn default() -> Self {
         let waiting = Waiting { queued: Vec::new(), weight: 0 };
-        Self { waiting: Mutex::new(waiting), wakeup: Notify::new(), taken: Notify::new() }
+        Self {
+            waiting: Mutex::new(waiting),
+            wakeup: Notify::new(),
+            taken: Notify::new(),
+            paused_until: AtomicU64::new(0),
+        }
     }
 }
 
@@ -63,6 +74,15 @@ impl<T> Mailbox<T> {
             waiting.weight = 0;
         }
         self.taken.notify_waiters();
+    }
+
+    pub(crate) fn pause_until(&self, until: Option<Mono>) {
+        self.paused_until.store(until.map_or(0, |until| until.0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_paused(&self, clock: Clock) -> bool {
+        let until = self.paused_until.load(Ordering::Relaxed);
+        until > 0 && clock.mono().0 < until
     }
 
     /// Waits until the queued messages weigh less than `bound`.

@@ -84,6 +84,8 @@ pub(crate) enum Mail {
     EndWaits(Vec<Ticket>),
     /// A request of an HTTP client.
     Local(Box<Request>, ReplySender),
+    /// Messages that were published up to this time have not reached this node.
+    MessagesMissed(Mono),
     /// A data link to another node is to be served here.
     Link(LinkSeat),
 }
@@ -108,7 +110,7 @@ pub(crate) struct Shell {
     pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
-    pub(crate) kept: Cell<usize>,
+    pub(crate) kept: Rc<Cell<usize>>,
     pub(crate) kept_part: usize,
     pub(crate) line: WaitQueue,
     pub(crate) throttle: RefCell<Throttle>,
@@ -157,7 +159,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         ended_waits: RefCell::default(),
         subscriptions: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
-        kept: Cell::new(0),
+        kept: Rc::default(),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         line: WaitQueue::default(),
         throttle: RefCell::default(),
@@ -268,10 +270,12 @@ impl Shell {
         if let Some(replication) = worker.take_replication_update() {
             shared.set_replication(replication);
         }
-        self.deliver_messages(&worker.take_deliveries(), &mut self.touched.borrow_mut());
+        shared.shards[usize::from(self.id.0)].pause_until(worker.pauses_links_until());
+        self.throttle.borrow_mut().set_congested(shared.peers.is_backed_up());
+        let published = self.deliver_messages(worker, &mut self.touched.borrow_mut());
         // The latency that the throttle measures includes this step.
         let now = if self.throttle.borrow().in_flight() > 0 { shared.clock.now() } else { now };
-        self.deliver(now, turn);
+        self.deliver(now, turn, published);
         self.stopping.borrow_mut().take_if(|_| worker.is_ready_to_stop());
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
@@ -361,6 +365,7 @@ impl Shell {
                 }
                 self.on_local(now, request, sender);
             }
+            Mail::MessagesMissed(at) => self.on_messages_missed(worker, at),
             Mail::Link(slot) => {
                 let shared = Arc::clone(&self.shared);
                 panic::spawn(&self.shared, "a data link", links::serve(shared, slot));
@@ -463,7 +468,7 @@ impl Shell {
     }
 
     /// Delivers a turn's output.
-    fn deliver(&self, now: Now, turn: &mut Turn) {
+    fn deliver(&self, now: Now, turn: &mut Turn, published: u64) {
         if let Some(batch) = turn.batch.take() {
             let others = self.shared.shards.len() - 1 + self.view.borrow().members.len();
             let (bytes, sync_us) = (batch.bytes(), self.shared.wal.sync_us());
@@ -471,7 +476,7 @@ impl Shell {
                 self.inline_fsync.allows(now.mono, Conditions { others, bytes, sync_us });
             self.shared.wal.put(&self.shared, self.id, batch, may_sync);
         }
-        self.send(&mut turn.messages);
+        self.send(&mut turn.messages, published);
         if !turn.digests.is_empty() {
             let digests = mem::take(&mut turn.digests);
             self.shared.control.post(ControlMail::Digests(digests), 0);
@@ -501,14 +506,14 @@ impl Shell {
 
     /// Sends messages to the mailboxes of local shards and the link queues of peers, in one batch
     /// per destination.
-    fn send(&self, messages: &mut Vec<(NodeId, Message)>) {
-        if messages.is_empty() {
+    fn send(&self, messages: &mut Vec<(NodeId, Message)>, published: u64) {
+        if messages.is_empty() && published == 0 {
             return;
         }
         let shared = &self.shared;
         let me = shared.identity.node;
         let mut local: Vec<Vec<(NodeId, Message)>> = Vec::new();
-        let mut remote = links::Outgoing::default();
+        let mut remote = links::Outgoing::new(published);
         for (to, message) in messages.drain(..) {
             if to == me {
                 local.resize_with(shared.shards.len(), Vec::new);
@@ -523,7 +528,7 @@ impl Shell {
                 mailbox.post(Mail::Messages(mails), weight);
             }
         }
-        shared.peers.send(self.id, remote, &shared.stats.metrics);
+        shared.peers.send(shared, self.id, remote);
     }
 }
 

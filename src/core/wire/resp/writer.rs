@@ -58,6 +58,11 @@ impl Writer<'_> {
         self.out.put_slice(b"\r\n");
     }
 
+    /// What precedes the bytes of a bulk string.
+    pub(super) fn bulk_head(&mut self, length: usize) {
+        self.header(b'$', length);
+    }
+
     /// The null reply.
     pub(super) fn null(&mut self) {
         self.out.put_slice(match self.version {

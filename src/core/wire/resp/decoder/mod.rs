@@ -253,8 +253,8 @@ impl Decoder {
         self.planner.subscriptions.take_changes()
     }
 
-    pub(in crate::wire) fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {
-        pubsub::put_message(&mut Writer { out, version: self.version() }, delivery);
+    pub(in crate::wire) fn put_message_head(&self, delivery: &Delivery, out: &mut BytesMut) {
+        pubsub::put_message_head(&mut Writer { out, version: self.version() }, delivery);
     }
 
     /// Frees what has arrived of the current command and of an open transaction. The rest is

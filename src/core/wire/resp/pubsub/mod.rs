@@ -161,8 +161,8 @@ impl Confirmation {
     }
 }
 
-/// Writes a published message.
-pub(super) fn put_message(writer: &mut Writer<'_>, delivery: &Delivery) {
+/// Writes a published message up to its body.
+pub(super) fn put_message_head(writer: &mut Writer<'_>, delivery: &Delivery) {
     if let Some(pattern) = &delivery.pattern {
         writer.push(4);
         writer.bulk(b"pmessage");
@@ -172,7 +172,7 @@ pub(super) fn put_message(writer: &mut Writer<'_>, delivery: &Delivery) {
         writer.bulk(if pubsub::is_sharded(&delivery.channel) { b"smessage" } else { b"message" });
     }
     writer.bulk(pubsub::shown(&delivery.channel));
-    writer.bulk(&delivery.message);
+    writer.bulk_head(delivery.message.len());
 }
 
 /// The names in a command. They are limited like keys, and copied, because they are kept.
