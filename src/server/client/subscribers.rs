@@ -63,6 +63,11 @@ impl Shell {
         for delivery in deliveries {
             for &subscriber in &delivery.subscribers {
                 let Some(socket) = self.subscriber(subscriber) else { continue };
+                if !socket.client.borrow().codec.is_authenticated() {
+                    // Its token was revoked. It could give another, and not know of the gap.
+                    self.disconnect(&socket);
+                    continue;
+                }
                 has_memory = !self.is_full(0) || has_memory && self.free_memory(worker);
                 if has_memory && socket.client.borrow_mut().on_message(delivery, body.as_ref()) {
                     self.update_client_memory(&socket);
@@ -139,7 +144,6 @@ impl Client {
         let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
         if has_room
             && !self.closing
-            && self.codec.is_authenticated()
             && let Some(end) = self.codec.put_message_head(delivery, self.outgoing.edit())
         {
             match body {
