@@ -384,6 +384,8 @@ pub(crate) const EVICTION_HELD_WRITES_MAX: usize = 16_384;
 pub const SHARD_STUCK_MS: u64 = 10_000;
 /// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
 pub const DISK_STALLED_MS: u64 = 5_000;
+/// Duration of every recent fsync from which the disk is reported as slow, in milliseconds.
+pub const DISK_SLOW_MS: u64 = 200;
 /// Value caches take at most 1/`CACHE_SHARE` of the stores' memory budget.
 pub const CACHE_SHARE: usize = 4;
 /// Longest record that a cache takes, in bytes.

@@ -307,6 +307,8 @@ bugs! {
     SetTrustsOwnClock = "set-trusts-own-clock",
     /// A quorum read has the envelope of feature level 4 at every level. P3.
     NewMessageBeforeUpgrade = "new-message-before-upgrade",
+    /// The health of a node ignores that a bucket is paused. HC1.
+    HealthIgnoresPause = "health-ignores-pause",
     /// An upgrade resets the settings that level 1 lacks, whatever level it comes from. L1.
     UpgradeResetsSettings = "upgrade-resets-settings",
     /// A write does not wake the clients that are blocked on its key. M6.

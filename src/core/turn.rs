@@ -24,7 +24,7 @@ use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Declined, Direct, Divergence, HintsHeld, Input, Late, MemoryBudget, Message,
-    Output, Record, Seq, Shard, SiteLags, Table, Ticket,
+    Output, Record, Seq, Shard, ShardStatus, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
 use crate::time::{ClockCheck, ClockRange, Mono, Now};
@@ -275,6 +275,11 @@ impl Worker {
     /// See [`Shard::take_site_lags`].
     pub fn take_site_lags(&mut self) -> Option<SiteLags> {
         self.shard.take_site_lags()
+    }
+
+    /// See [`Shard::review`]. Call it a few times a second.
+    pub fn review(&mut self, now: Now) -> ShardStatus {
+        self.shard.review(now, &mut self.store)
     }
 
     /// See [`Shard::begin_stop`].

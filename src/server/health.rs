@@ -1,17 +1,21 @@
-//! Watches for the [`Conditions`] that keep a node from storing writes, logs each change, and tells
-//! the other members.
+//! Watches for the [`Conditions`] of a node, logs each change, and tells the other members.
 //!
 //! The shards and the log only leave figures and times here. The control thread judges them, so a
-//! thread that hangs is noticed too.
+//! thread that hangs is noticed too. Only time that was watched counts towards a hang, because a
+//! process that is paused as a whole has no stuck thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutExt;
-use peerage_core::limits::{DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS};
-use peerage_core::shard::ShardId;
+use peerage_core::config::Durability;
+use peerage_core::limits::{
+    DISK_SLOW_MS, DISK_STALLED_MS, MEMORY_WARNING_PERCENT, SHARD_STUCK_MS, SWEEP_MS,
+    WRITE_TIMEOUT_MS,
+};
+use peerage_core::shard::{ShardId, ShardStatus};
 use peerage_core::time::Mono;
 use peerage_core::wire::{Condition, Conditions, GaugesExt, peer};
 use tokio::time::{Duration, sleep};
@@ -26,11 +30,13 @@ use crate::log_target::log;
 const FULL_PER_MILLE: u64 = 990;
 /// The warning about memory is given again only after use has fallen by so many percent.
 const WARNING_GAP_PERCENT: u64 = 5;
+/// The most that the time between two looks counts towards a hang, in milliseconds.
+const LOOK_MS_MAX: u64 = 1_000;
 
 #[derive(Debug)]
 pub(crate) struct Health {
     shards: Vec<ShardHealth>,
-    disk_busy: Since,
+    disk_busy: Watchdog,
     /// Whether the log has warned that memory is filling. The lock keeps log lines in order.
     has_warned: Mutex<bool>,
 }
@@ -39,24 +45,42 @@ pub(crate) struct Health {
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct ShardHealth {
-    alive: Since,
+    alive: Watchdog,
+    /// The newest durable put, while a later one waits too long for the disk.
+    disk_wait: Watchdog,
+    /// The bits of the conditions in its last status.
+    conditions: AtomicU8,
     fill_per_mille: AtomicU64,
     is_out_of_memory: AtomicBool,
 }
 
-/// A time, or none: its microseconds plus one, or 0.
+/// Measures for how long a thread stays at one step of its work.
 #[derive(Debug, Default)]
-struct Since(AtomicU64);
+struct Watchdog {
+    /// A number that names the step, plus one; 0 while the thread has none.
+    step: AtomicU64,
+    /// The step and the time of the last look, and the microseconds that the step was watched.
+    seen: Mutex<(u64, Mono, u64)>,
+}
 
 impl Health {
     pub(super) fn new(shards: u16) -> Self {
         let shards = (0..shards).map(|_| ShardHealth::default()).collect();
-        Self { shards, disk_busy: Since::default(), has_warned: Mutex::new(false) }
+        Self { shards, disk_busy: Watchdog::default(), has_warned: Mutex::new(false) }
     }
 
     /// A shard's thread runs.
     pub(super) fn on_alive(&self, shard: ShardId, now: Mono) {
-        self.shards[usize::from(shard.0)].alive.set(Some(now));
+        self.shards[usize::from(shard.0)].alive.set(Some(now.0));
+    }
+
+    pub(super) fn set_status(&self, shard: ShardId, status: &ShardStatus) {
+        let shard = &self.shards[usize::from(shard.0)];
+        // A lack of room is published at once, by the WAL and by `set_memory`.
+        let conditions =
+            Conditions::of(status).without(Condition::DiskFull).without(Condition::OutOfMemory);
+        shard.conditions.store(conditions.0, Relaxed);
+        shard.disk_wait.set(status.disk_wait.map(|(durable, _)| durable.0));
     }
 
     /// Publishes how full a shard's memory is, and whether it refuses values. Returns whether it
@@ -72,7 +96,7 @@ impl Health {
 
     /// Publishes when the log's current disk operation began, if there is one.
     pub(super) fn set_disk_busy(&self, since: Option<Mono>) {
-        self.disk_busy.set(since);
+        self.disk_busy.set(since.map(|time| time.0));
     }
 
     /// The memory that the fullest shard cannot give up, in thousandths of its budget.
@@ -80,26 +104,35 @@ impl Health {
         self.shards.iter().map(|shard| shard.fill_per_mille.load(Relaxed)).max().unwrap_or(0)
     }
 
-    /// Every condition but a full disk, which the log reports.
+    /// Every condition but a full or slow disk, which the log reports.
     pub(super) fn conditions(&self, now: Mono) -> Conditions {
-        let is_out = self.shards.iter().any(|shard| shard.is_out_of_memory.load(Relaxed));
-        let is_stuck =
-            self.shards.iter().any(|shard| shard.alive.is_older_than(SHARD_STUCK_MS, now));
-        Conditions::default()
-            .with(Condition::OutOfMemory, is_out)
-            .with(Condition::ShardStuck, is_stuck)
-            .with(Condition::DiskStalled, self.disk_busy.is_older_than(DISK_STALLED_MS, now))
+        let is_hung = self.disk_busy.look(now) > DISK_STALLED_MS;
+        let of_disk = Conditions::default().with(Condition::DiskStalled, is_hung);
+        self.shards.iter().fold(of_disk, |all, shard| {
+            let (silent_ms, waited_ms) = (shard.alive.look(now), shard.disk_wait.look(now));
+            // A silent shard would not say that its wait has ended.
+            let is_stalled = waited_ms > DISK_STALLED_MS + silent_ms;
+            Conditions(all.0 | shard.conditions.load(Relaxed))
+                .with(Condition::OutOfMemory, shard.is_out_of_memory.load(Relaxed))
+                .with(Condition::ShardStuck, silent_ms > SHARD_STUCK_MS)
+                .with(Condition::DiskStalled, is_stalled)
+        })
     }
 }
 
-impl Since {
-    fn set(&self, time: Option<Mono>) {
-        self.0.store(time.map_or(0, |time| time.0 + 1), Relaxed);
+impl Watchdog {
+    fn set(&self, step: Option<u64>) {
+        self.step.store(step.map_or(0, |step| step + 1), Relaxed);
     }
 
-    /// Whether a time is recorded, and more than `ms` milliseconds have passed since.
-    fn is_older_than(&self, ms: u64, now: Mono) -> bool {
-        self.0.load(Relaxed).checked_sub(1).is_some_and(|time| Mono(time).plus_ms(ms) < now)
+    /// For how many milliseconds the current step has been watched.
+    fn look(&self, now: Mono) -> u64 {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let (step, (last_step, last_look, watched_us)) = (self.step.load(Relaxed), *seen);
+        let gap_us = now.0.saturating_sub(last_look.0).min(LOOK_MS_MAX * 1_000);
+        let watched_us = if step != 0 && step == last_step { watched_us + gap_us } else { 0 };
+        *seen = (step, now.max(last_look), watched_us);
+        watched_us / 1_000
     }
 }
 
@@ -141,8 +174,7 @@ pub(super) fn review(shared: &Shared) {
     let gap = if *has_warned { WARNING_GAP_PERCENT } else { 0 };
     *has_warned = fill + gap >= MEMORY_WARNING_PERCENT;
 
-    let is_full = gauges.figure("storage_full") > 0;
-    let now = health.conditions(shared.clock.mono()).with(Condition::DiskFull, is_full);
+    let now = current_conditions(shared);
     let before = gauges.set_conditions(now);
     for condition in now.iter().filter(|&condition| !before.has(condition)) {
         let (what, advice) = (condition.describe("this node"), condition.advice());
@@ -153,6 +185,22 @@ pub(super) fn review(shared: &Shared) {
     }
 }
 
+fn current_conditions(shared: &Shared) -> Conditions {
+    let (gauges, now) = (&shared.stats.gauges, shared.clock.mono());
+    // A replicated write waits for its leader's fsync, and then for that of another replica.
+    let syncs_twice =
+        shared.config.durability == Durability::Always && !shared.view.borrow().members.is_empty();
+    let fsyncs_per_write = if syncs_twice { 2 } else { 1 };
+    let times_out =
+        gauges.fsyncs().are_slower_than(u64::from(WRITE_TIMEOUT_MS) / fsyncs_per_write, now);
+    shared
+        .health
+        .conditions(now)
+        .with(Condition::DiskFull, gauges.figure("storage_full") > 0)
+        .with(Condition::DiskSlow, gauges.fsyncs().are_slower_than(DISK_SLOW_MS, now))
+        .with(Condition::DiskStalled, times_out)
+}
+
 /// Sends the node's conditions over each link that has not carried them, and collects the peers'.
 /// Returns the members that are sick.
 fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
@@ -161,6 +209,7 @@ fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
     let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.as_ref());
         for link in links.clone().filter(|link| may_send && link.protocol >= 3) {
+            let own = own.known_in(link.protocol);
             if link.conditions_sent.load(Relaxed) != own.0
                 && link.push(peer::encode_conditions(own))
             {
@@ -172,9 +221,7 @@ fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
     });
     let all = reported.clone().into_iter().chain([(shared.view.borrow().me, own)]);
     shared.stats.gauges.set_member_conditions(reported);
-    // Memory fills and frees too often, and on all nodes alike, to send clients elsewhere.
-    let is_sick = |it: Conditions| it.iter().any(|condition| condition != Condition::OutOfMemory);
-    all.filter(|it| is_sick(it.1)).map(|it| it.0).collect()
+    all.filter(|it| it.1.is_sick()).map(|it| it.0).collect()
 }
 
 #[cfg(test)]
@@ -189,16 +236,27 @@ mod tests {
     fn one_silent_shard_and_one_long_disk_operation_are_noticed_until_they_end() {
         let health = Health::new(2);
         assert_eq!(at(&health, 10 * SHARD_STUCK_MS), [], "the threads have not started");
+        let health = Health::new(2);
         health.on_alive(ShardId(0), Mono(0));
-        health.on_alive(ShardId(1), Mono(0).plus_ms(SHARD_STUCK_MS));
         health.set_disk_busy(Some(Mono(0)));
-        assert_eq!(at(&health, DISK_STALLED_MS), []);
-        assert_eq!(at(&health, DISK_STALLED_MS + 1), [Condition::DiskStalled]);
+        for ms in (0..=SHARD_STUCK_MS).step_by(250) {
+            health.on_alive(ShardId(1), Mono(0).plus_ms(ms));
+            let expected = (ms > DISK_STALLED_MS).then_some(Condition::DiskStalled);
+            assert_eq!(at(&health, ms), expected.as_slice());
+        }
         health.set_disk_busy(None);
-        assert_eq!(at(&health, SHARD_STUCK_MS), []);
         assert_eq!(at(&health, SHARD_STUCK_MS + 1), [Condition::ShardStuck]);
         health.on_alive(ShardId(0), Mono(0).plus_ms(SHARD_STUCK_MS));
         assert_eq!(at(&health, SHARD_STUCK_MS + 1), []);
+    }
+
+    #[test]
+    fn a_pause_of_the_whole_process_is_no_hang() {
+        let health = Health::new(1);
+        health.on_alive(ShardId(0), Mono(0));
+        health.set_disk_busy(Some(Mono(0)));
+        assert_eq!(at(&health, 0), []);
+        assert_eq!(at(&health, 10 * SHARD_STUCK_MS), []);
     }
 
     #[test]

@@ -45,7 +45,7 @@ Examples:
 Shows the cluster as one node sees it; query another node to compare. It counts the copies that
 are complete and can be reached, and shows the progress of a ring change.")]
 pub(crate) struct Status {
-    /// Print one sentence, and exit with 1 unless the node can serve quorum requests for every key
+    /// Print one sentence, and exit with 1 if the node is not ready or some requests would fail
     #[arg(long)]
     check: bool,
     /// With --check, also exit with 1 if any site has no majority of its own or cannot be reached
@@ -123,6 +123,9 @@ impl Status {
         };
         if !answer.claim("ready") {
             return Err(Failure::Failed(format!("not ready: {summary}")));
+        }
+        if answer.text("failure").is_some() {
+            return Err(Failure::Failed(format!("degraded: {summary}")));
         }
         let outages = answer.text("site_outages").unwrap_or_default();
         if self.all_sites && !outages.is_empty() {

@@ -24,8 +24,10 @@ mod view;
 pub use crate::seq::Seq;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
+pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{resetting_cursor, summarize_cursor};
+pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{Body, Task};
@@ -38,7 +40,7 @@ pub use protocol::{
     TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
 pub use replica::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Table};
-pub(crate) use replica::{MemoryBudget, MemoryUse};
+pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse};
 pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};

@@ -68,7 +68,7 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
         sleep(Duration::from_millis(SWEEP_MS)).await;
         // Publish memory use: disconnects may have been the thread's last activity.
         shell.publish_client_memory();
-        shell.shared.health.on_alive(shell.id, clock.mono());
+        shell.review_status();
         let mut stalled_clients = Vec::new();
         let mut rested = clock.mono();
         for slot in 0..shell.slots() {

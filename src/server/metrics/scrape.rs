@@ -199,6 +199,8 @@ fn storage(out: &mut Exposition, shared: &Shared) {
     out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", wal.appended_bytes);
     let is_stalled = shared.stats.gauges.conditions().has(Condition::DiskStalled);
     out.gauge("peerage_disk_stalled", "1 while a log write or fsync does not return.", is_stalled);
+    let is_slow = shared.stats.gauges.conditions().has(Condition::DiskSlow);
+    out.gauge("peerage_disk_slow", "1 while every fsync is slow.", is_slow);
     let records = shared.stats.shards.iter().map(|it| it.corrupt_records.load(Ordering::Relaxed));
     let help = "Corrupt records that reads and the scrub have found.";
     out.counter("peerage_storage_corrupt_records_total", help, records.sum::<u64>());
@@ -255,8 +257,13 @@ fn replication(out: &mut Exposition, shared: &Shared) {
 fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&Status>) {
     let gauges = &shared.stats.gauges;
     let is_running = *shared.stage.borrow() == Stage::Running;
-    let is_ready = is_running && Readiness::of(view, gauges, ring).is_ready();
+    let readiness = Readiness::of(view, gauges, ring);
+    let is_ready = is_running && readiness.is_ready();
     out.gauge("peerage_ready", "1 while the node can serve quorum requests.", is_ready);
+    let help = "1 while some requests would fail, even if the node is ready.";
+    out.gauge("peerage_failing", help, readiness.failure.is_some());
+    let is_stalled = gauges.conditions().has(Condition::LogStalled);
+    out.gauge("peerage_log_stalled", "1 while a consensus log does not answer.", is_stalled);
     let is_stuck = gauges.conditions().has(Condition::ShardStuck);
     out.gauge("peerage_shard_stuck", "1 while a shard thread does not run.", is_stuck);
     let peers = view.members.values().map(|member| (member.name.as_str(), member.reachable));

@@ -287,6 +287,17 @@ impl Shell {
         Due::At(deadlines.chain(self.throttle.borrow().deadline()).min())
     }
 
+    /// Publishes the status of the shard's replicas. Call it between turns.
+    pub(crate) fn review_status(&self) {
+        let (shared, now) = (&self.shared, self.shared.clock.now());
+        let worker = &mut self.shard_state.borrow_mut().worker;
+        shared.health.on_alive(self.id, now.mono);
+        shared.health.set_status(self.id, &worker.review(now));
+        if worker.deadline().is_some_and(|due| due <= now.mono) {
+            shared.shards[usize::from(self.id.0)].ring();
+        }
+    }
+
     /// Runs before the turn's replies leave, so STATUS explains a refusal as soon as it is sent.
     fn publish_health(&self, now: Mono, worker: &mut Worker) {
         let shared = &self.shared;

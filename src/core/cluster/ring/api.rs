@@ -1,6 +1,11 @@
 //! What operators ask of the ring, and what they are told about it.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+
+use crate::causality::NodeId;
+use crate::hash::PartitionId;
 
 /// The cluster's feature level is too low: ring changes need level 2, and sites level 3.
 pub const CODE_NOT_UPGRADED: &str = "not_upgraded";
@@ -160,6 +165,9 @@ pub struct Status {
     /// Every site; none in a cluster without sites.
     #[serde(default)]
     pub sites: Vec<SiteStatus>,
+    /// The replicas that are down, starting or rebuilding.
+    #[serde(skip)]
+    pub(crate) not_serving: BTreeSet<(PartitionId, NodeId)>,
 }
 
 /// One site's part in the ring.

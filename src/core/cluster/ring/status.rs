@@ -32,6 +32,11 @@ impl RingView<'_> {
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole));
         let owners = members.iter().filter(|member| member.partitions > 0).count();
+        let mut not_serving = BTreeSet::new();
+        for id in layout.partition_ids() {
+            let replicas = layout.replica_set(id).iter().map(|&node| (id, node));
+            not_serving.extend(replicas.filter(|&(id, node)| !self.is_serving(node, id)));
+        }
         Some(Status {
             feature_level: layout.feature_level,
             replicas: layout.replicas,
@@ -45,6 +50,7 @@ impl RingView<'_> {
             members,
             is_settled: is_whole && !layout.is_changing(),
             sites: self.site_statuses(layout),
+            not_serving,
         })
     }
 

@@ -44,6 +44,8 @@ pub(crate) enum Continuation {
     Swept(PartitionId),
     /// Ends a nudge, which is also the barrier with this number for the round markers here.
     Nudged(PartitionId, u32),
+    /// Ends the probe of a log that may be stalled.
+    Probed(PartitionId),
 }
 
 /// A client's request, kept for the plain path.

@@ -15,6 +15,7 @@
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
+//! | `stalls` | finding the logs that do not answer, for health checks |
 //! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
@@ -73,6 +74,7 @@ mod quorums;
 mod recent;
 mod results;
 mod snapshots;
+mod stalls;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -130,7 +132,8 @@ pub(crate) struct Consensus {
 
 impl Consensus {
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        let timer = self.timers.first().map(|&(at, _)| at);
+        // A probe is always due at once.
+        let timer = self.client.stalls.due.or(self.timers.first().map(|&(at, _)| at));
         [timer, self.client.deadline(), self.snapshots.deadline].into_iter().flatten().min()
     }
 
@@ -229,6 +232,7 @@ impl Consensus {
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
+        self.client.stalls.on_timer(cx);
         self.client.nudges.request_barriers(cx);
         self.snapshots.expire(cx.now.mono);
     }

@@ -6,6 +6,7 @@ mod inputs;
 pub(crate) mod observers;
 mod requests;
 mod responses;
+pub(crate) mod review;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;

@@ -166,6 +166,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "phase": phase,
         "detail": detail,
         "ready": readiness.is_ready(),
+        "failure": readiness.failure,
         "health": readiness.state(),
         "summary": readiness.summary,
         "site_outages": outages(view, facts.gauges).into_iter().reduce(|all, it| all + "; " + &it),

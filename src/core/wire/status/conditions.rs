@@ -1,12 +1,18 @@
-//! The conditions that keep a running node from storing writes, and the words for them.
+//! The conditions that a node reports to operators and to its peers, and the words for them.
 
-/// One reason why a node that is up fails requests.
+use crate::shard::{ReplicaCondition, ShardStatus};
+
+/// One reason why a node that is up fails or delays requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     DiskFull,
     OutOfMemory,
     DiskStalled,
     ShardStuck,
+    DiskSlow,
+    ClockWrong,
+    LogStalled,
+    DataOutdated,
 }
 
 /// A set of conditions, one bit each. Bits that this version does not know are ignored.
@@ -15,8 +21,16 @@ pub struct Conditions(pub u8);
 
 impl Condition {
     /// The worst comes first.
-    pub(crate) const ALL: [Self; 4] =
-        [Self::ShardStuck, Self::DiskStalled, Self::DiskFull, Self::OutOfMemory];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::ShardStuck,
+        Self::DiskStalled,
+        Self::DiskFull,
+        Self::OutOfMemory,
+        Self::DataOutdated,
+        Self::ClockWrong,
+        Self::DiskSlow,
+        Self::LogStalled,
+    ];
 
     /// Its name in STATUS and in the log.
     pub fn name(self) -> &'static str {
@@ -25,6 +39,10 @@ impl Condition {
             Self::OutOfMemory => "out_of_memory",
             Self::DiskStalled => "disk_stalled",
             Self::ShardStuck => "shard_stuck",
+            Self::DiskSlow => "disk_slow",
+            Self::ClockWrong => "clock_wrong",
+            Self::LogStalled => "log_stalled",
+            Self::DataOutdated => "data_outdated",
         }
     }
 
@@ -35,6 +53,10 @@ impl Condition {
             Self::OutOfMemory => ("the memory budget is used up", "new values are refused"),
             Self::DiskStalled => ("the disk does not respond", "writes time out"),
             Self::ShardStuck => ("a shard is stuck", "requests get no answer"),
+            Self::DiskSlow => ("the disk is slow", "writes are delayed"),
+            Self::ClockWrong => ("the clock is wrong", "keys expire at the wrong time"),
+            Self::LogStalled => ("a consensus log is stalled", "its commands fail"),
+            Self::DataOutdated => ("the data directory is an old copy", "no write is led"),
         };
         format!("{cause} on {place}, so {effect} there")
     }
@@ -44,8 +66,10 @@ impl Condition {
         match self {
             Self::DiskFull => "free some disk space or delete keys",
             Self::OutOfMemory => "delete keys, give them a TTL, or raise memory_bytes",
-            Self::DiskStalled => "check the disk",
-            Self::ShardStuck => "restart the node",
+            Self::DiskStalled | Self::DiskSlow => "check the disk",
+            Self::ShardStuck | Self::DataOutdated => "restart the node",
+            Self::ClockWrong => "correct the clock",
+            Self::LogStalled => "check the disks of the replicas, and the links between them",
         }
     }
 
@@ -56,6 +80,22 @@ impl Condition {
             Self::OutOfMemory => "the memory budget has room again",
             Self::DiskStalled => "the disk responds again",
             Self::ShardStuck => "every shard runs again",
+            Self::DiskSlow => "the disk is no longer slow",
+            Self::ClockWrong => "keys expire on time again",
+            Self::LogStalled => "no consensus log is stalled any more",
+            Self::DataOutdated => "no replica is outdated any more",
+        }
+    }
+
+    /// What it means for the status of the node's replicas.
+    fn of_replicas(self) -> Option<ReplicaCondition> {
+        match self {
+            Self::DiskFull => Some(ReplicaCondition::DiskFull),
+            Self::OutOfMemory => Some(ReplicaCondition::MemoryFull),
+            Self::DiskStalled | Self::ShardStuck => Some(ReplicaCondition::Stalled),
+            Self::ClockWrong => Some(ReplicaCondition::SuspectClock),
+            Self::DataOutdated => Some(ReplicaCondition::Outdated),
+            Self::DiskSlow | Self::LogStalled => None,
         }
     }
 
@@ -66,11 +106,44 @@ impl Condition {
             Self::OutOfMemory => 2,
             Self::DiskStalled => 4,
             Self::ShardStuck => 8,
+            Self::DiskSlow => 16,
+            Self::ClockWrong => 32,
+            Self::LogStalled => 64,
+            Self::DataOutdated => 128,
         }
     }
 }
 
 impl Conditions {
+    /// Those that a shard can tell without a timer.
+    pub fn of(status: &ShardStatus) -> Self {
+        let holds =
+            |it: Condition| it.of_replicas().is_some_and(|it| status.conditions.contains(&it));
+        let own = Self::default().with(Condition::LogStalled, status.has_stalled_log);
+        Condition::ALL.into_iter().fold(own, |all, it| all.with(it, holds(it)))
+    }
+
+    /// Those that a version of the peer protocol has.
+    #[must_use]
+    pub fn known_in(self, protocol: u8) -> Self {
+        if protocol >= 5 { self } else { Self(self.0 & 0b1111) }
+    }
+
+    /// Whether clients and conversions should avoid the node. Memory fills and frees too often for
+    /// that, and on all nodes alike.
+    pub fn is_sick(self) -> bool {
+        self.has(Condition::DiskFull) || self.imply(ReplicaCondition::Stalled)
+    }
+
+    pub(super) fn imply(self, condition: ReplicaCondition) -> bool {
+        self.0 != 0 && self.iter().any(|it| it.of_replicas() == Some(condition))
+    }
+
+    #[must_use]
+    pub fn without(self, condition: Condition) -> Self {
+        Self(self.0 & !condition.bit())
+    }
+
     /// The same set, with `condition` added if it `holds`.
     #[must_use]
     pub fn with(self, condition: Condition, holds: bool) -> Self {

@@ -1,21 +1,15 @@
 //! The health of the cluster as one node sees it: whether the node is ready, and a sentence for
 //! the operator. STATUS, `/health/ready` and the metrics all report this one judgement.
 //!
-//! A node is ready if it can serve a quorum read and a quorum write of every key. A full node
-//! stays ready, and only degrades the cluster: it serves reads, and the deletes that make room.
-//! Where requests are served at `local` by default, only the replicas in the node's site count.
+//! `failures.rs` finds the requests that fail, and says which of them make a node unready.
 
+use super::failures::Failure;
 use super::outages::{LOG_HAS_STOPPED, outages};
-use crate::api::{Consistency, Mode};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, LayoutSitesExt, Phase, Recall, SiteId, View};
-use crate::hash::BucketId;
+use crate::cluster::{Layout, LayoutSitesExt, Phase, SiteId, View};
 use crate::ordering::OrderBy;
-use crate::wire::{Condition, Gauges, GaugesExt};
-
-/// How an obstacle ends that stops only the level `local`.
-const IN_THIS_SITE: &str = " in this site";
+use crate::wire::{Condition, Gauges};
 
 /// The most nodes that the summary names.
 const NAMES_MAX: usize = 3;
@@ -25,25 +19,31 @@ const NAMES_MAX: usize = 3;
 pub struct Readiness {
     /// Why the node is not ready, without names or addresses; `None` if it is ready.
     pub obstacle: Option<String>,
+    /// Why some requests fail, in the same form. A node can be ready nevertheless.
+    pub failure: Option<String>,
+    /// Whether the node's site goes on alone, without the consensus logs.
+    is_cut_off: bool,
     /// Whether nothing needs attention.
     is_healthy: bool,
     /// One sentence.
-    pub(crate) summary: String,
+    pub summary: String,
 }
 
 impl Readiness {
-    /// `ring` tells which replicas are being rebuilt. O(partitions).
+    /// `ring` tells which replicas are being rebuilt. O(partitions * buckets).
     pub fn of(view: &View, gauges: &Gauges, ring: Option<&Status>) -> Self {
         let Some(layout) = view.layout.as_deref().filter(|_| view.phase == Phase::Member) else {
-            return Self::not_ready(String::from("this node is not a member of a cluster"), None);
+            let failure = Failure::of_node("this node is not a member of a cluster");
+            return Self::failing(failure, None, None);
         };
         let absent = absent_members(view);
-        if let Some(obstacle) = obstacle(view, layout, gauges, ring) {
-            return Self::not_ready(obstacle, absent);
+        let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
+        if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
+            return Self::failing(failure, absent, worst);
         }
+        let is_cut_off = absent.is_some() && short_partitions(view, layout, None) > 0;
         let wanted = smallest_replica_set(layout);
         let copies = ring.map_or(wanted, |ring| usize::from(ring.copies));
-        let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
         let everyone = match layout.roles.len() {
             1 => String::from("The only node is up"),
             2 => String::from("Both nodes are up"),
@@ -53,7 +53,7 @@ impl Readiness {
         let summary = match (absent, worst, ring.and_then(|ring| ring.change.as_ref())) {
             (Some(absent), Some(worst), _) => format!("{absent}, and {worst}."),
             (None, Some(worst), _) => format!("{everyone}, but {worst}."),
-            (Some(absent), ..) if short_partitions(view, layout, None) > 0 => {
+            (Some(absent), ..) if is_cut_off => {
                 format!(
                     "{absent}; GET, SET and DEL go on here at level local, but {LOG_HAS_STOPPED}."
                 )
@@ -74,11 +74,16 @@ impl Readiness {
             (None, ..) if copies == 1 => format!("{everyone}, and every key has one copy."),
             (None, ..) => format!("{everyone}, and every key has {copies} copies."),
         };
-        Self { obstacle: None, is_healthy, summary }
+        Self { obstacle: None, failure: None, is_cut_off, is_healthy, summary }
     }
 
     pub fn is_ready(&self) -> bool {
         self.obstacle.is_none()
+    }
+
+    /// Whether the summary or the outages of the sites say that some requests fail.
+    pub fn expects_failures(&self) -> bool {
+        self.failure.is_some() || self.is_cut_off
     }
 
     /// `healthy`, `degraded` or `unavailable`.
@@ -90,56 +95,19 @@ impl Readiness {
         }
     }
 
-    fn not_ready(obstacle: String, absent: Option<String>) -> Self {
-        let summary = match absent {
-            Some(absent) => format!("{absent}, and {obstacle}."),
-            None if obstacle.ends_with(IN_THIS_SITE) => {
-                format!("Requests at level local fail: {obstacle}.")
+    fn failing(failure: Failure, absent: Option<String>, ailment: Option<String>) -> Self {
+        let Failure { mut requests, reason, is_unready } = failure;
+        let ailment = ailment.map(|it| format!("; {it}")).unwrap_or_default();
+        let summary = if let Some(absent) = absent {
+            format!("{absent}, and {reason}, so {requests} fail{ailment}.")
+        } else {
+            if let Some(initial) = requests.get_mut(..1) {
+                initial.make_ascii_uppercase();
             }
-            None => format!("Quorum requests fail: {obstacle}."),
+            format!("{requests} fail: {reason}{ailment}.")
         };
-        Self { obstacle: Some(obstacle), is_healthy: false, summary }
-    }
-}
-
-fn obstacle(
-    view: &View,
-    layout: &Layout,
-    gauges: &Gauges,
-    ring: Option<&Status>,
-) -> Option<String> {
-    // A node cannot write until its new epoch is durable. In a larger cluster it does not connect
-    // to its peers until then, which the quorum check below reports.
-    let awaits_epoch = view.actor.is_none() && layout.roles.len() == 1;
-    if view.recall == Recall::Asking || awaits_epoch {
-        return Some(String::from("this node is still starting"));
-    }
-    if gauges.conditions().has(Condition::ShardStuck) {
-        return Some(String::from("a shard of this node is stuck"));
-    }
-    let level = layout.buckets.policy_in_effect(BucketId::default()).consistency();
-    let is_local =
-        layout.has_sites() && level == Consistency::Local && layout.mode() == Mode::Masterless;
-    let site = is_local.then(|| layout.site_of(view.me));
-    let short = short_partitions(view, layout, site);
-    let is_rebuilding = ring.is_some_and(|ring| match site {
-        Some(site) => {
-            let replicas = layout.table.iter().map(|set| layout.in_site(set, site).len()).min();
-            let copies = ring.sites.get(site.index()).map(|site| usize::from(site.copies));
-            copies.zip(replicas).is_some_and(|(copies, replicas)| copies <= replicas / 2)
-        }
-        None => usize::from(ring.copies) <= smallest_replica_set(layout) / 2,
-    });
-    let has_primary = gauges.replication().is_some_and(|state| state.primary.is_some());
-    if short > 0 {
-        let place = if is_local { IN_THIS_SITE } else { "" };
-        Some(format!("{short} of {} partitions have no quorum{place}", layout.partitions))
-    } else if is_rebuilding {
-        Some(String::from("some partitions have no quorum while replicas start or are rebuilt"))
-    } else if layout.mode() == Mode::PrimarySecondary && !has_primary {
-        Some(String::from("there is no primary"))
-    } else {
-        None
+        let obstacle = is_unready.then(|| reason.clone());
+        Self { obstacle, failure: Some(reason), is_cut_off: false, is_healthy: false, summary }
     }
 }
 
@@ -228,32 +196,82 @@ mod tests {
 
     use super::*;
     use crate::causality::Actor;
-    use crate::cluster::{ClusterId, Role};
-    use crate::wire::testing::ME;
+    use crate::cluster::{ClusterId, Health, Member, Recall, Role};
+    use crate::hash::PartitionId;
+    use crate::wire::{Conditions, GaugesExt};
 
-    #[test]
-    fn a_lone_node_is_not_ready_before_it_can_write() {
-        let role = Role {
-            name: String::from("n1"),
-            public_key: [1; 32],
+    /// The view of n1 in a healthy cluster, in which every node is a replica of all four partitions.
+    fn view_of(count: u8) -> View {
+        let role = |number: u8| Role {
+            name: format!("n{number}"),
+            public_key: [number; 32],
             zone: String::from("z1"),
             capacity: 100,
             cluster_addr: String::from("127.0.0.1:7379"),
             client_addr: String::from("127.0.0.1:6379"),
         };
-        let layout = Layout::bootstrap(ClusterId([7; 16]), 4, 1, BTreeMap::from([(ME, role)]));
-        let mut view = View {
-            me: ME,
+        let member = |number: u8| {
+            let Role { name, cluster_addr, client_addr, .. } = role(number);
+            let (reachable, health) = (true, Health::Alive);
+            Member { name, cluster_addr, client_addr, reachable, health, since_unix_ms: 0 }
+        };
+        let roles: BTreeMap<_, _> = (1..=count).map(|it| (node(it), role(it))).collect();
+        View {
+            me: node(1),
             name: String::from("n1"),
-            actor: None,
+            actor: Some(Actor::new(node(1).tag(), 2)),
             phase: Phase::Member,
             recall: Recall::Whole,
-            layout: Some(Arc::new(layout)),
-            members: BTreeMap::new(),
-        };
+            layout: Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, count, roles))),
+            members: (2..=count).map(|it| (node(it), member(it))).collect(),
+        }
+    }
+
+    fn node(number: u8) -> NodeId {
+        NodeId([number; _])
+    }
+
+    /// The judgement of n1 of three nodes, if some have a condition.
+    fn judge(conditions: &[(u8, Condition)], ring: Option<&Status>) -> Readiness {
+        let entry = |&(number, it): &(u8, Condition)| (node(number), Conditions(0).with(it, true));
+        let (gauges, all) =
+            (Gauges::default(), conditions.iter().map(entry).collect::<BTreeMap<_, _>>());
+        gauges.set_conditions(all.get(&node(1)).copied().unwrap_or_default());
+        gauges.set_member_conditions(all);
+        Readiness::of(&view_of(3), &gauges, ring)
+    }
+
+    #[test]
+    fn a_lone_node_is_not_ready_before_it_can_write() {
         let obstacle = |view: &View| Readiness::of(view, &Gauges::default(), None).obstacle;
-        assert_eq!(obstacle(&view).as_deref(), Some("this node is still starting"));
-        view.actor = Some(Actor::new(ME.tag(), 2));
-        assert_eq!(obstacle(&view), None);
+        let starting = View { actor: None, ..view_of(1) };
+        assert_eq!(obstacle(&starting).as_deref(), Some("this node is still starting"));
+        assert_eq!(obstacle(&view_of(1)), None);
+    }
+
+    #[test]
+    fn a_condition_fails_requests_only_if_no_quorum_can_do_without_its_nodes() {
+        use Condition::{DiskFull, DiskSlow, DiskStalled, LogStalled, OutOfMemory, ShardStuck};
+        let verdict = |conditions: &[(u8, Condition)]| {
+            let readiness = judge(conditions, None);
+            (readiness.state(), readiness.failure.is_some())
+        };
+        assert_eq!(verdict(&[]), ("healthy", false));
+        assert_eq!(verdict(&[(1, DiskStalled), (2, DiskSlow)]), ("degraded", false));
+        assert_eq!(verdict(&[(2, DiskFull)]), ("degraded", false));
+        assert_eq!(verdict(&[(2, DiskFull), (3, OutOfMemory)]), ("degraded", true));
+        assert_eq!(verdict(&[(2, DiskStalled), (3, ShardStuck)]), ("unavailable", true));
+        assert_eq!(verdict(&[(2, LogStalled)]), ("degraded", true));
+        assert_eq!(verdict(&[(1, LogStalled)]), ("unavailable", true));
+        let summary = judge(&[(1, DiskFull), (2, DiskFull)], None).summary;
+        assert!(summary.contains("with room; the disk is full on nodes n1 and n2"), "{summary}");
+    }
+
+    #[test]
+    fn a_rebuild_and_a_hung_disk_together_stop_the_partition_that_they_share() {
+        let ring = Status { not_serving: [(PartitionId(1), node(2))].into(), ..Status::default() };
+        assert!(judge(&[(2, Condition::DiskStalled)], Some(&ring)).is_ready());
+        let obstacle = judge(&[(3, Condition::DiskStalled)], Some(&ring)).obstacle;
+        assert_eq!(obstacle.as_deref(), Some("1 of 4 partitions have no quorum that responds"));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::health::{partitions_without_majority, short_partitions};
 use crate::cluster::{Layout, LayoutSitesExt, SiteId, View};
-use crate::wire::{Condition, Gauges};
+use crate::wire::{Condition, Conditions, Gauges};
 
 pub(super) const LOG_HAS_STOPPED: &str =
     "commands that need the log, such as INCR and HSET, are refused outside convergent buckets";
@@ -14,8 +14,8 @@ pub(in crate::wire) fn outages(view: &View, gauges: &Gauges) -> Vec<String> {
     };
     let conditions = gauges.member_conditions(view.me);
     let is_fit = |node| {
-        let has = |condition| conditions.get(&node).is_some_and(|it| it.has(condition));
-        view.reaches(node) && !Condition::ALL.into_iter().any(has)
+        let is_unfit = |it: &Conditions| it.is_sick() || it.has(Condition::OutOfMemory);
+        view.reaches(node) && !conditions.get(&node).is_some_and(is_unfit)
     };
     let sites = layout.sites().filter(|&site| {
         copies(layout, site) > 0 && partitions_without_majority(layout, Some(site), &is_fit) > 0

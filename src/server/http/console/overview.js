@@ -60,7 +60,8 @@ function healthBanner(cluster) {
   const mode = cluster.primary ? `primary ${cluster.primary}` : cluster.mode;
   const facts = cluster.detail ?? [`As seen by ${cluster.node}`, mode,
     `replication factor ${cluster.replicas}`, `layout ${cluster.epoch}`].join(" \u00b7 ");
-  return banner(cluster.health, cluster.summary, facts, ...cluster.notes.map(sentenceOf));
+  const state = cluster.failure ? "unavailable" : cluster.health;
+  return banner(state, cluster.summary, facts, ...cluster.notes.map(sentenceOf));
 }
 
 const sentenceOf = (text) => `${text[0].toUpperCase()}${text.slice(1)}.`;

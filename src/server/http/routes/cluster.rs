@@ -25,6 +25,8 @@ pub(super) struct Cluster {
     node: String,
     /// Whether it can serve quorum requests, as `/health/ready` says.
     ready: bool,
+    /// Why some requests fail, if any do. The node may be ready nevertheless.
+    failure: Option<String>,
     /// `healthy`, `degraded` or `unavailable`.
     health: String,
     /// The same in one sentence.
@@ -77,7 +79,8 @@ struct Member {
     since_ms: u64,
     /// `alive`, `suspect`, `down` or `left`.
     health: String,
-    /// Why it fails writes: `disk_full`, `out_of_memory`, `disk_stalled` or `shard_stuck`.
+    /// What is wrong with it: `disk_full`, `out_of_memory`, `disk_stalled`, `disk_slow`,
+    /// `shard_stuck`, `clock_wrong`, `log_stalled` or `data_outdated`.
     conditions: Vec<String>,
     site: Option<String>,
     zone: Option<String>,

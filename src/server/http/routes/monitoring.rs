@@ -31,6 +31,8 @@ pub(super) struct Probe {
 pub(super) struct ReadyOptions {
     /// Also fail while this node joins, leaves, rebuilds or catches up, so that a rollout waits.
     stable: Option<bool>,
+    /// Also fail while any requests do, as on full disks. `peerage status --check` does the same.
+    strict: Option<bool>,
 }
 
 /// Check that the process runs and none of its shards is stuck; 503 if one is
@@ -56,7 +58,9 @@ pub(super) async fn ready(
     let shared = &app.backend()?.shared;
     let view = shared.view.borrow().clone();
     let code = if view.layout.is_some() { "unavailable" } else { "no_cluster" };
-    let obstacle = Readiness::of(&view, &shared.stats.gauges, ring.as_ref()).obstacle;
+    let readiness = Readiness::of(&view, &shared.stats.gauges, ring.as_ref());
+    let obstacle =
+        if options.strict == Some(true) { readiness.failure } else { readiness.obstacle };
     let ring = ring.filter(|_| options.stable == Some(true));
     let is_stalled = ring.is_some() && shared.stats.gauges.conditions().has(Condition::DiskStalled);
     let stall = is_stalled.then(|| String::from("the disk of this node is stalled"));

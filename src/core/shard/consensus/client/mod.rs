@@ -17,6 +17,7 @@ use super::collector::Collector;
 use super::log::REQUEST_ROUND_TRIPS;
 use super::nudges::Nudges;
 use super::quorums::Quorums;
+use super::stalls::Stalls;
 use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -42,6 +43,7 @@ const MARGIN_MS: u32 = 150;
 pub(crate) struct LogClient {
     pub(super) nudges: Nudges,
     pub(super) collector: Collector,
+    pub(crate) stalls: Stalls,
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: BTreeSet<(Mono, OperationId)>,
     /// The node that led each partition last, as far as this shard knows.
@@ -273,6 +275,7 @@ impl Submission {
                     legacy::decode_result(&mut reply);
                 }
                 client.set_leader(self.partition, asked.1);
+                client.stalls.on_reply(self.partition);
                 routing::finish(self.continuation, cx, client, &self.job, *reply);
             }
             Done::Prolonged => {
@@ -388,7 +391,7 @@ impl Submission {
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
         if is_unanswered
             && !quorums.has_primary
-            && !matches!(self.continuation, Continuation::Nudged(..))
+            && !matches!(self.continuation, Continuation::Nudged(..) | Continuation::Probed(_))
             && !planted(ExtraBug::LogSlotLeftPending)
             && Quorum::majority(quorums.current).is_reachable(cx.view)
         {
@@ -414,6 +417,7 @@ impl Submission {
                 Fault::Unavailable { needed: byte(quorums.majority()), answered: 0, detail }
             })
         };
+        client.stalls.on_fault(self.partition, &fault);
         routing::fail(self.continuation, cx, client, fault);
     }
 }

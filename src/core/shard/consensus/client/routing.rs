@@ -112,6 +112,7 @@ pub(super) fn finish(
             let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
             cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
         }
+        Continuation::Probed(partition) => client.stalls.on_probe_end(partition, None, cx.now.mono),
         Continuation::Swept(partition) => {
             client.collector.on_answer(cx, partition, Swept::in_reply(&reply));
         }
@@ -145,6 +146,9 @@ pub(super) fn fail(
                 detail: format!("the log of its partition could not be asked: {fault}"),
             });
             cx.answer(origin, Seq(0), Reply::Outcome(settled));
+        }
+        Continuation::Probed(partition) => {
+            client.stalls.on_probe_end(partition, Some(&fault), cx.now.mono);
         }
         Continuation::Swept(partition) => client.collector.on_answer(cx, partition, None),
         Continuation::Nudged(partition, number) => {

@@ -1,0 +1,175 @@
+//! Which requests through this node fail, in words. The shards' [`Forecast`] decides that from the
+//! status of the replicas; this adds what only the coordinator knows about itself.
+//!
+//! A failure makes the node unready, unless a load balancer would do harm by avoiding the node. So
+//! it stays ready while replicas are full, because it serves the deletes that make room. It also
+//! does if a failure concerns only one bucket's own level, a conversion of another bucket than
+//! `default` that is making progress, or the logs in a cluster whose default level is `local`.
+
+use std::collections::BTreeMap;
+
+use crate::api::{Consistency, Mode};
+use crate::causality::NodeId;
+use crate::cluster::ring::Status;
+use crate::cluster::{Layout, LayoutSitesExt, Recall, View};
+use crate::hash::{BucketId, PartitionId};
+use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
+use crate::shard::{Forecast, ReplicaCondition, Shortage};
+use crate::wire::{Condition, Conditions, Gauges, GaugesExt};
+
+const QUORUM_REQUESTS: &str = "quorum requests";
+const LOG_COMMANDS: &str = "commands such as INCR and HSET";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    /// Which requests fail.
+    pub(super) requests: String,
+    /// Why they do. It has no names or addresses, because anybody may ask a health check.
+    pub(super) reason: String,
+    pub(super) is_unready: bool,
+}
+
+/// What a member knows about itself and the others.
+struct Evidence<'a> {
+    view: &'a View,
+    layout: &'a Layout,
+    gauges: &'a Gauges,
+    /// Those of the reachable members.
+    conditions: &'a BTreeMap<NodeId, Conditions>,
+    forecast: Forecast<'a>,
+}
+
+impl Failure {
+    pub(super) fn of_node(reason: &str) -> Self {
+        Self::new(QUORUM_REQUESTS, reason, true)
+    }
+
+    fn new(requests: &str, reason: &str, is_unready: bool) -> Self {
+        Self { requests: requests.to_owned(), reason: reason.to_owned(), is_unready }
+    }
+
+    /// The first failure that makes the node unready, or else the first of all.
+    pub(super) fn worst(
+        view: &View,
+        layout: &Layout,
+        gauges: &Gauges,
+        ring: Option<&Status>,
+    ) -> Option<Self> {
+        let mut conditions = gauges.member_conditions(view.me);
+        conditions.retain(|&node, _| view.reaches(node));
+        let has = |node: NodeId, id: PartitionId, condition: ReplicaCondition| {
+            if condition == ReplicaCondition::Rebuilding {
+                return ring.is_some_and(|ring| ring.not_serving.contains(&(id, node)));
+            }
+            conditions.get(&node).is_some_and(|it| it.imply(condition))
+        };
+        let forecast = Forecast::new(view, layout, &has);
+        let mut known = Evidence { view, layout, gauges, conditions: &conditions, forecast };
+        let general = [known.node(), known.majorities(), known.logs(), known.clock()];
+        let of_buckets = layout.buckets.by_name().into_keys().map(|name| known.bucket(&name));
+        general.into_iter().chain(of_buckets).flatten().min_by_key(|it| !it.is_unready)
+    }
+}
+
+impl Evidence<'_> {
+    fn holds_here(&self, condition: Condition) -> bool {
+        self.conditions.get(&self.view.me).is_some_and(|it| it.has(condition))
+    }
+
+    fn holds_anywhere(&self, condition: Condition) -> bool {
+        self.conditions.values().any(|it| it.has(condition))
+    }
+
+    fn node(&self) -> Option<Failure> {
+        // A node cannot write until its new epoch is durable. In a larger cluster it does not
+        // connect to its peers until then, which the forecast reports.
+        let awaits_epoch = self.view.actor.is_none() && self.layout.roles.len() == 1;
+        if self.view.recall == Recall::Asking || awaits_epoch {
+            return Some(Failure::of_node("this node is still starting"));
+        }
+        let is_stuck = self.holds_here(Condition::ShardStuck);
+        is_stuck.then(|| Failure::of_node("a shard of this node is stuck"))
+    }
+
+    fn majorities(&self) -> Option<Failure> {
+        let shortage = self.forecast.of_majorities()?;
+        let requests = match (lacks_room(shortage), shortage.is_local) {
+            (true, _) => "writes of new values",
+            (false, true) => "requests at level local",
+            (false, false) => QUORUM_REQUESTS,
+        };
+        Some(Failure::new(requests, &self.describe(shortage), !lacks_room(shortage)))
+    }
+
+    fn logs(&self) -> Option<Failure> {
+        let is_masterless = self.layout.mode() == Mode::Masterless;
+        if !is_masterless && self.gauges.replication().is_none_or(|it| it.primary.is_none()) {
+            return Some(Failure::of_node("there is no primary"));
+        }
+        let level = self.layout.buckets.policy_in_effect(BucketId::default()).consistency();
+        let is_local = self.layout.has_sites() && level == Consistency::Local && is_masterless;
+        let (reason, is_unready) = match self.forecast.of_logs() {
+            // A site is meant to go on while it is cut off. `outages.rs` reports that.
+            Some(Shortage { cause: None, .. }) if is_local => return None,
+            Some(shortage) => (self.describe(shortage), !lacks_room(shortage)),
+            None if self.holds_anywhere(Condition::LogStalled) => (
+                String::from("the log of a partition does not answer"),
+                self.holds_here(Condition::LogStalled),
+            ),
+            None => return None,
+        };
+        Some(Failure::new(LOG_COMMANDS, &reason, is_unready && !is_local))
+    }
+
+    /// A coordinator hides expired values by its own clock, whichever replicas have answered.
+    fn clock(&self) -> Option<Failure> {
+        // A clock that is known to be wrong may still move the median.
+        let is_distorted = self.holds_anywhere(Condition::ClockWrong);
+        let skew_ms = if is_distorted { 0 } else { self.gauges.clocks().skew_ms };
+        let (reason, is_unready) = if self.holds_here(Condition::ClockWrong) {
+            (String::from("a majority contradicts the clock of this node"), true)
+        } else if skew_ms.unsigned_abs() > CLOCK_WARNING_MS {
+            let side = if skew_ms > 0 { "ahead of" } else { "behind" };
+            let seconds = skew_ms.unsigned_abs() / 1_000;
+            // Of two members neither can be suspect. Their median lies halfway between them.
+            let hides_keys = skew_ms > (CLOCK_SKEW_MS_MAX / 2).cast_signed();
+            (format!("the clock of this node is {seconds} s {side} the median"), hides_keys)
+        } else {
+            return None;
+        };
+        Some(Failure::new("reads of keys with a TTL", &reason, is_unready))
+    }
+
+    fn bucket(&mut self, name: &str) -> Option<Failure> {
+        let (id, requests) = (BucketId::named(name), format!("requests for bucket {name}"));
+        if !self.forecast.is_paused(id) {
+            let shortage = self.forecast.of_bucket(id)?;
+            return Some(Failure::new(&requests, &self.describe(shortage), false));
+        }
+        let lacks_member = self.layout.roles.keys().any(|&node| !self.view.reaches(node));
+        let (reason, is_held_up) = match self.layout.conversion(id) {
+            Some(_) if lacks_member || self.conditions.values().any(|it| it.is_sick()) => {
+                ("a conversion has paused the bucket and waits for a node", true)
+            }
+            Some(_) => ("a conversion has paused the bucket", false),
+            None => ("a change of policy has closed the bucket", false),
+        };
+        Some(Failure::new(&requests, reason, is_held_up || id == BucketId::default()))
+    }
+
+    fn describe(&self, shortage: Shortage) -> String {
+        let lack = match shortage.cause {
+            None if shortage.is_local => "quorum in this site",
+            None => "quorum",
+            Some(ReplicaCondition::Rebuilding) => "quorum while replicas start or are rebuilt",
+            Some(ReplicaCondition::Stalled) => "quorum that responds",
+            Some(_) if lacks_room(shortage) => "quorum with room",
+            Some(_) => "replica that may lead",
+        };
+        format!("{} of {} partitions have no {lack}", shortage.partitions, self.layout.partitions)
+    }
+}
+
+fn lacks_room(shortage: Shortage) -> bool {
+    matches!(shortage.cause, Some(ReplicaCondition::DiskFull | ReplicaCondition::MemoryFull))
+}

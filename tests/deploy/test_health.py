@@ -1,0 +1,145 @@
+"""Every health check fails when requests do, and says why. The slow log says what they wait for."""
+
+import signal
+import struct
+import time
+
+from harness import ROOT, ErrorReply, cli, run, wait_for, wait_healthy
+from harness.case import LITTLE_MEMORY, Case, add_tagged_keys
+
+CLOCK = ("operations/shifted_clock.c", "CLOCK_SHIFT_FILE")
+DISK = ("deploy/slow_fsync.c", "FSYNC_DELAY_FILE")
+FOREVER_MS = 10**9
+# Longer than a shard may be silent.
+PAUSE_SECONDS = 11
+
+
+def succeeds(node, *words, database=0):
+    with node.connect(database) as client:
+        try:
+            client.call(*words)
+        except ErrorReply:
+            return False
+    return True
+
+
+def set_fault(node, amount):
+    with open(node.folder / "fault", "r+b") as file:
+        file.write(struct.pack("q", amount))
+
+
+def waits_of(client, *words):
+    """The waits of the newest entry of a command, the longest first."""
+    entry = next(it for it in client.call("SLOWLOG", "WAITS", -1) if it[3] == list(words))
+    waits = dict(zip(entry[6][::2], entry[6][1::2], strict=True))
+    assert sum(waits.values()) == entry[2], entry
+    return waits
+
+
+class Health(Case):
+    def start(self, count, *flags, fault=None):
+        """A cluster for one test. `fault` is a library that `set_fault` controls on each node."""
+        nodes = [self.node(f"n{number + 1}", "--partitions", 4, *flags) for number in range(count)]
+        if fault:
+            library = nodes[0].folder / "fault.so"
+            run("cc", "-shared", "-fPIC", ROOT / "tests" / fault[0], "-ldl", "-o", library)
+            for node in nodes:
+                (node.folder / "fault").write_bytes(bytes(8))
+                node.prefix = ["env", f"LD_PRELOAD={library}", f"{fault[1]}={node.folder}/fault"]
+        for node in nodes:
+            self.addCleanup(node.kill)
+        return self.form(nodes)
+
+    def expect(self, node, sentence, *, is_ready, is_failing=True):
+        def agrees():
+            cluster, metrics = node.get("/v1/cluster").json, node.metrics()
+            probes = [node.get(f"/health/ready{it}").status for it in ("", "?strict=true")]
+            verdicts = {
+                (cluster["ready"], cluster["failure"] is not None),
+                (metrics["peerage_ready"] == 1, metrics["peerage_failing"] == 1),
+                (probes[0] == 200, probes[1] == 503),
+            }
+            return sentence in cluster["summary"] and verdicts == {(is_ready, is_failing)}
+
+        wait_for(sentence, agrees)
+        cli("status", "--check", "--addr", node.addr, code=int(is_failing))
+        self.assertEqual(node.get("/health/live").status, 200)
+
+    def test_a_conversion_that_waits_for_a_node_fails_the_checks(self):
+        first, _, third = self.start(3, fault=DISK)
+        wait_for("a write", lambda: succeeds(first, "SET", "k", "v", database=1))
+        # The third node is reachable, but cannot store the layout that begins the conversion.
+        set_fault(third, FOREVER_MS)
+        with first.connect_json() as operator:
+            line = b'{"cmd":"BUCKET_CONVERT","bucket":"db1","single_partition":true}\n'
+            operator.socket.sendall(line)
+            wait_for("the pause", lambda: "is paused" in str(first.ask("STATUS")["notes"]))
+        third.kill()
+        self.expect(first, "waits for a node, so requests for bucket db1 fail", is_ready=False)
+        self.assertFalse(succeeds(first, "GET", "k", database=1))
+        self.assertNotIn(b"db1", first.get("/health/ready").body)
+        set_fault(third, 0)
+        third.start()
+        wait_healthy(first)
+        wait_for("a read", lambda: succeeds(first, "GET", "k", database=1))
+
+    def test_a_node_that_hides_keys_by_its_clock_is_not_ready(self):
+        for count, sentence in ((3, "the clock is wrong on node n3"), (2, "s ahead of the median")):
+            right, *_, wrong = self.start(count, fault=CLOCK)
+            self.assertTrue(succeeds(right, "SET", "k", "v", "EX", 3600))
+            set_fault(wrong, 7200)
+            self.expect(wrong, sentence, is_ready=False)
+            with wrong.connect() as client:
+                self.assertIsNone(client.call("GET", "k"))
+            self.expect(right, "the clock", is_ready=True, is_failing=count == 2)
+            set_fault(wrong, 0)
+            wait_healthy(wrong)
+
+    def test_hung_disks_and_the_log_that_they_stall_are_named_until_they_recover(self):
+        first, second, third = self.start(3, fault=DISK)
+        set_fault(third, FOREVER_MS)
+        wait_for("a write", lambda: succeeds(first, "SET", "k", "v"))
+        self.expect(first, "the disk does not respond on node n3", is_ready=True, is_failing=False)
+        set_fault(second, FOREVER_MS)
+        self.assertFalse(succeeds(first, "INCR", "n"))
+        self.expect(first, "the disk does not respond on nodes n2 and n3", is_ready=False)
+        wait_for("the stalled log", lambda: first.metrics()["peerage_log_stalled"])
+        for node in (second, third):
+            set_fault(node, 0)
+        wait_healthy(first)
+        wait_for("an increment", lambda: succeeds(first, "INCR", "n"))
+
+    def test_a_slow_disk_is_named_by_the_checks_and_by_the_slow_log(self):
+        slow, other = self.start(2, fault=DISK)
+        set_fault(slow, 300)
+        with slow.connect() as near, other.connect() as far:
+            wait_for("it", lambda: near.call("SET", "k", 1) and slow.metrics()["peerage_disk_slow"])
+            self.expect(other, "the disk is slow on node n1", is_ready=True, is_failing=False)
+            self.assertGreaterEqual(waits_of(near, "SET", "k", "1")["disk"], 300_000)
+            far.pipeline([["SET", "k", 2], ["GET", "k"], ["ECHO", "last"]])
+            self.assertIn("replicas", waits_of(far, "SET", "k", "2"))
+            self.assertGreaterEqual(waits_of(far, "GET", "k")["pipeline"], 300_000)
+            self.assertEqual(list(waits_of(far, "ECHO", "last")), ["output"])
+            set_fault(slow, 0)
+            near.call("SET", "k", 3)
+        wait_healthy(other)
+
+    def test_a_full_node_fails_the_check_and_stays_ready_for_deletes(self):
+        (node,) = self.start(1, *LITTLE_MEMORY)
+        self.assertFalse(all(add_tagged_keys(node, it, 500) for it in range(0, 200_000, 500)))
+        self.expect(node, "with room; the memory budget is used up on node n1", is_ready=True)
+
+    def test_a_bucket_whose_level_cannot_be_met_fails_the_check(self):
+        first, _, third = self.start(3)
+        first.cli("bucket", "set", "db1", "--level", "all")
+        third.kill()
+        self.expect(first, "requests for bucket db1 fail", is_ready=True)
+        self.assertFalse(succeeds(first, "GET", "k", database=1))
+
+    def test_a_paused_process_reports_no_stuck_shard_when_it_continues(self):
+        (node,) = self.start(1, "--shards", 4)
+        node.process.send_signal(signal.SIGSTOP)
+        time.sleep(PAUSE_SECONDS)
+        node.process.send_signal(signal.SIGCONT)
+        self.expect(node, "The only node is up, and", is_ready=True, is_failing=False)
+        self.assertNotIn("stuck", node.log())
