@@ -4,7 +4,7 @@
 //! The summary of `peerage sim run --seeds N` has three tables, which `-o json` gives as `account`.
 //! They count the runs that checked or skipped each invariant of their features; the faults planned
 //! and injected, and the runs with any; and the runs in which an oracle excused something, by
-//! reason.
+//! reason. A fourth table counts the verdicts of the oracles that judge only at certain times.
 //!
 //! `.ci/floors.py` fails if an invariant is checked in less than 95 % of its runs, or a fault is
 //! injected in less than 3 % of all runs. A scenario of this repository fails its test if one of
@@ -27,6 +27,8 @@ pub struct Account {
     pub faults: BTreeMap<&'static str, Injections>,
     /// The number of runs in which an oracle excused something, by the reason.
     pub exemptions: BTreeMap<&'static str, u64>,
+    /// How often an oracle came to each verdict.
+    pub verdicts: BTreeMap<&'static str, u64>,
 }
 
 /// Numbers of runs.
@@ -76,6 +78,9 @@ impl Account {
             sum.runs += faults.runs;
             sum.scripted_missed += faults.scripted_missed;
         }
+        for (verdict, count) in &other.verdicts {
+            *self.verdicts.entry(verdict).or_default() += count;
+        }
         for (reason, runs) in &other.exemptions {
             *self.exemptions.entry(reason).or_default() += runs;
         }
@@ -109,6 +114,11 @@ impl Bookkeeper {
     /// Notes that a check of an invariant was left out, whatever its other checks did.
     pub(crate) fn skip(&mut self, id: &'static str) {
         self.skipped.insert(id);
+    }
+
+    /// Counts one verdict of an oracle.
+    pub(crate) fn judge(&mut self, verdict: &'static str) {
+        *self.account.verdicts.entry(verdict).or_default() += 1;
     }
 
     /// Counts an exemption if it `applies`, and returns whether it does.
@@ -164,6 +174,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("K1", extras.racers > 0),
         ("X1 X2 X4", extras.mergers > 0 && is_causal),
         ("X3", books.checked.contains("X3")),
+        ("HC1 HC2", extras.health_checks),
         ("Y1", extras.cachers > 0),
         ("D6", extras.chain_writers > 0 && is_causal),
         ("Z1 Z2", extras.converters > 0),

@@ -28,6 +28,10 @@ pub(super) fn tables(account: &Account) -> String {
             format!("  {:8} {:8} {:8}  {name}", it.planned, it.injected, it.runs)
         }),
     );
+    if !account.verdicts.is_empty() {
+        rows.push(format!("\n  {:>8}  verdict", "times"));
+    }
+    rows.extend(account.verdicts.iter().map(|(verdict, count)| format!("  {count:8}  {verdict}")));
     if !account.exemptions.is_empty() {
         rows.push(format!("\n  {:>8}  exemption", "in runs"));
     }
@@ -65,5 +69,6 @@ pub(super) fn json(account: &Account) -> Value {
         "invariants": account.invariants,
         "faults": account.faults,
         "exemptions": account.exemptions,
+        "verdicts": account.verdicts,
     })
 }

@@ -37,6 +37,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "expire_through_a_stale_leader",
     "expiry_under_clock_skew",
     "flapping_node",
+    "health_during_a_conversion",
     "minority_write_then_heal",
     "misbehaving_clients",
     "older_backup",

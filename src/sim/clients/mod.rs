@@ -2,8 +2,8 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
-//! cachers, chain writers, converters, flooders, consumers, transactions, pipelines, and the
-//! checker clients.
+//! cachers, chain writers, converters, flooders, the health checks, consumers, transactions,
+//! pipelines, and the checker clients.
 
 mod contexts;
 mod expiry;
@@ -28,6 +28,7 @@ use super::consumers::Consumers;
 use super::convergent::Mergers;
 use super::conversions::Converters;
 use super::oracle::availability::Probers;
+use super::oracle::health_checks::HealthChecks;
 use super::overload::{self, Flooders};
 use super::pipelines::{self, PipelineClient};
 use super::races::Races;
@@ -72,6 +73,7 @@ pub(super) struct Clients {
     pub(super) chain_writers: ChainWriters,
     pub(super) converters: Converters,
     pub(super) flooders: Flooders,
+    health_checks: HealthChecks,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
@@ -99,7 +101,8 @@ impl Clients {
             after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
         let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
         let flooders = after(&converters, extras.flooders.into());
-        let consumers = after(&flooders, extras.consumers.into());
+        let health_checks = after(&flooders, extras.health_checks.into());
+        let consumers = after(&health_checks, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
         let client = |index| {
@@ -126,6 +129,7 @@ impl Clients {
             chain_writers: ChainWriters::new(chained, &env.rng),
             converters: Converters::new(converters, &env.rng),
             flooders: Flooders::new(flooders),
+            health_checks: HealthChecks::new(health_checks),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
@@ -135,7 +139,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 13] = [
+        let all: [&mut dyn ClientFamily; 14] = [
             &mut self.races,
             &mut self.probers,
             &mut self.ring_probers,
@@ -147,6 +151,7 @@ impl Clients {
             &mut self.chain_writers,
             &mut self.converters,
             &mut self.flooders,
+            &mut self.health_checks,
             &mut self.consumers,
             &mut self.transactions,
         ];

@@ -28,7 +28,7 @@ use crate::world::{Family, SimRng, World};
 use model::{Subject, flatten};
 pub(super) use opening::open;
 
-const BUCKET: &str = "moved";
+pub(super) const BUCKET: &str = "moved";
 const KEPT: &str = "Z1 a conversion keeps every key";
 const ENDS: &str = "Z2 a conversion ends and leaves nothing behind";
 /// The keys that each client begins with, and how often it gets another.

@@ -81,6 +81,7 @@
 //! * V4: a restarted node is settled only once it can vote in every log.
 //! * V5: one sick replica fails no request.
 //! * OL1, OL2: under any load, a healthy cluster reports no unknown outcome and keeps answering.
+//! * HC1, HC2: health reports requests that keep failing, and nothing in a healthy cluster.
 //! * A1: a leader applies a request once, and no other request under its id; no reader sees it
 //!   twice.
 //! * O1: no message or reply leaves a node before the writes that it depends on are durable, at
@@ -121,6 +122,7 @@ pub(super) mod cluster;
 pub(super) mod contents;
 pub(super) mod converged;
 pub(super) mod durable_output;
+pub(super) mod health_checks;
 mod hints;
 mod history;
 pub(super) mod ledger;

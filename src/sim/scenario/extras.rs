@@ -58,6 +58,8 @@ pub struct Extras {
     pub(crate) content_check_us: u64,
     /// Whether the run ends with the loss of most replicas of large collections.
     pub(crate) disaster: bool,
+    /// Whether a client compares the health of nodes with what its requests get.
+    pub(crate) health_checks: bool,
     /// Whether the founders fill up before the newcomers join.
     pub(crate) full_join: bool,
     /// Mean time between graceful stops, in microseconds; 0 means never.

@@ -42,6 +42,8 @@ const FEED_STREAM: u64 = 0x6368_616e_6765_7321;
 const CONTENT_STREAM: u64 = 0x636f_6e74_656e_7421;
 /// The same for the loss of most replicas at the end.
 const DISASTER_STREAM: u64 = 0x6469_7361_7374_6572;
+/// The same for the health checks.
+const HEALTH_STREAM: u64 = 0x6865_616c_7468_2121;
 /// The same for the pace of the clients.
 const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
 /// The same for overload.
@@ -98,6 +100,8 @@ pub impl Scenario {
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CONTENT_STREAM).random_ratio(1, 3) {
             options.log.extras.content_check_us = 700_000;
         }
+        options.log.extras.health_checks =
+            Xoshiro256PlusPlus::seed_from_u64(seed ^ HEALTH_STREAM).random();
         options.log.extras.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
         crate::ring_failures::plan::draw_options(&mut options);

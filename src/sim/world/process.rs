@@ -18,8 +18,8 @@ use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
-    Batch, Direct, HintBytes, Input, Message, Record, Seq, Shard, ShardConfig, ShardId, SyncConfig,
-    Ticket,
+    Batch, Direct, HintBytes, Input, Message, Record, Seq, Shard, ShardConfig, ShardId,
+    ShardStatus, SyncConfig, Ticket,
 };
 use peerage_core::store::{
     CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
@@ -28,7 +28,7 @@ use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{
-    Admitted, Connection, Facts, Gauges, Permit, Pipeline, RequestSlot, Throttle,
+    Admitted, Connection, Facts, Gauges, GaugesExt, Permit, Pipeline, RequestSlot, Throttle,
 };
 
 use super::Place;
@@ -401,6 +401,25 @@ impl Process {
 
     pub(crate) fn ring_status(&self) -> Option<cluster::ring::Status> {
         self.running.as_ref()?.cluster.ring_status()
+    }
+
+    /// Reviews the shards and updates the gauges for a health check. The deadline may move.
+    pub(crate) fn review(&mut self, now: Now) -> Vec<ShardStatus> {
+        let Some(running) = &mut self.running else { return Vec::new() };
+        if let Some(report) = running.cluster.take_clock_report() {
+            running.gauges.set_clocks(report);
+        }
+        running.gauges.set_replication(running.lanes[0].worker.shard().replication().cloned());
+        let review = |lane: &mut Lane| {
+            let status = lane.worker.review(now);
+            lane.due = lane.worker.deadline();
+            status
+        };
+        running.lanes.iter_mut().map(review).collect()
+    }
+
+    pub(crate) fn gauges(&self) -> Option<&Gauges> {
+        Some(&self.running.as_ref()?.gauges)
     }
 
     /// The sum of the ring epochs of all shards.

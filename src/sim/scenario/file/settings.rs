@@ -204,6 +204,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Whether, after all other checks, most replicas of two large collections are lost during a
     // catch-up and removed by force.
     setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
+    // Whether a further client compares the health of nodes with what its requests get (HC1, HC2).
+    setting("random", "health_checks", ANY, |o| Slot::Flag(&mut o.log.extras.health_checks)),
     // Whether the founders' disks or memory fill up late in the run, and the newcomers then join.
     setting("random", "full_join", ANY, |o| Slot::Flag(&mut o.log.extras.full_join)),
     // Further clients that require a healthy majority to serve writes through the log (V2).
