@@ -18,6 +18,22 @@ groups:
           summary: "{{ $labels.instance }} cannot serve quorum requests."
           description: "`peerage status --check` says why."
 
+      - alert: PeeragePartlyUnavailable
+        expr: peerage_failing == 1 unless peerage_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is ready, but cannot serve some requests."
+          description: "`peerage status --check` says which, and why."
+
+      - alert: PeerageLogStalled
+        expr: peerage_log_stalled == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A consensus log does not answer {{ $labels.instance }}."
+          description: "Check the disks of the replicas, and the links between them."
+
       - alert: PeeragePeerUnreachable
         expr: peerage_peer_reachable == 0
         for: 5m
@@ -76,6 +92,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses new values because its disk is full."
           description: "Free some space; writes then resume."
+
+      - alert: PeerageDiskSlow
+        expr: peerage_disk_slow == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Every fsync on {{ $labels.instance }} takes 200 ms or more."
+          description: "The disk is overloaded or failing."
 
       - alert: PeerageDiskStalled
         expr: peerage_disk_stalled == 1

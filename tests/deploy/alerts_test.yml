@@ -1,4 +1,4 @@
-# For `promtool test rules`: every rule fires for the node `sick`, and none for the node `well`.
+# For `promtool test rules`: every rule fires for some node, and none for the node `well`.
 rule_files: [../../dist/monitoring/alerts.yml]
 tests:
   - interval: 1m
@@ -41,6 +41,12 @@ tests:
       - {series: 'peerage_disk_stalled{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_shard_stuck{instance="sick"}', values: "1+0x70"}
       - {series: 'peerage_shard_stuck{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_failing{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_failing{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_log_stalled{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_log_stalled{instance="well"}', values: "0+0x70"}
+      - {series: 'peerage_disk_slow{instance="sick"}', values: "1+0x70"}
+      - {series: 'peerage_disk_slow{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_memory_fill_ratio{instance="sick"}', values: "0.9+0x70"}
       - {series: 'peerage_memory_fill_ratio{instance="well"}', values: "0.5+0x70"}
       - {series: 'peerage_storage_corrupt_regions_total{instance="sick"}', values: "0+1x70"}
@@ -72,11 +78,13 @@ tests:
     promql_expr_test:
       - expr: count by (instance) (count by (instance, alertname) (ALERTS{alertstate="firing"}))
         eval_time: 65m
-        exp_samples: [{labels: '{instance="sick"}', value: 25}]
+        exp_samples: [{labels: '{instance="sick"}', value: 27}]
   # A replica that is full fails no request of its own, and corruption found at startup never grows.
   - interval: 1m
     input_series:
       - {series: 'peerage_memory_full{instance="full"}', values: "1+0x70"}
+      - {series: 'peerage_failing{instance="full"}', values: "1+0x70"}
+      - {series: 'peerage_ready{instance="full"}', values: "1+0x70"}
       - {series: 'peerage_storage_corrupt_regions_total{instance="rotten"}', values: "1+0x70"}
       - {series: 'process_start_time_seconds{instance="rotten"}', values: "0+0x70"}
     promql_expr_test:
@@ -84,4 +92,5 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{instance="full",alertname="PeerageOutOfMemory"}', value: 1}
+          - {labels: '{instance="full",alertname="PeeragePartlyUnavailable"}', value: 1}
           - {labels: '{instance="rotten",alertname="PeerageCorruption"}', value: 1}
