@@ -208,8 +208,8 @@ pub(crate) const DISTANT_TIMEOUT_MS_MAX: u32 = 3_500;
 /// Longest timeout that a client may request, in milliseconds. A request beyond that gets
 /// `bad_request`.
 pub const TIMEOUT_MS_MAX: u32 = 60_000;
-/// Longest wait for a replica before the next one is tried, in milliseconds. A `sloppy` write is
-/// then stored as a hint.
+/// Longest wait for a replica that is not busy before the next one is tried, in milliseconds. A
+/// `sloppy` write is then stored as a hint.
 pub const REPLICA_TIMEOUT_MS: u64 = 200;
 /// Longest wait before a hedged read is sent to another replica, in milliseconds.
 pub const HEDGE_MS_MAX: u64 = 50;
