@@ -1,6 +1,5 @@
 //! Plans check for room. The tests stand in for the shells by saying what each node has.
 
-use super::membership::bootstrapped;
 use super::ring::{plan, refused, report, run, settle, status};
 use super::world::{World, settings};
 use crate::cluster::ring::{CODE_NO_ROOM, Command, Footprint, Room};
@@ -16,11 +15,17 @@ fn measure(world: &mut World, nodes: &[usize], used: [u64; 2], free: [u64; 2]) {
     world.run_ms(2_000);
 }
 
-/// Four nodes, each with three quarters of 400 MiB.
+/// Four nodes in one zone, each with three quarters of 400 MiB.
 fn cluster(free: [u64; 2]) -> World {
-    let mut world = bootstrapped(4);
+    let all: &[usize] = &[0, 1, 2, 3];
+    let mut world = World::new(0, &[all; 4]);
+    for &node in all {
+        world.nodes[node].settings.zone = String::from("a");
+        world.start(node);
+    }
+    world.run_ms(3_000);
     settle(&mut world);
-    measure(&mut world, &[0, 1, 2, 3], [300, 60], free);
+    measure(&mut world, all, [300, 60], free);
     world
 }
 
@@ -85,6 +90,7 @@ fn the_status_warns_of_a_replacement_that_is_too_small() {
     world.kill(3);
     let node = world.add(settings(4, &[0]));
     world.nodes[node].settings.name = String::from("n3");
+    world.nodes[node].settings.zone = String::from("a");
     world.nodes[node].options.replace = true;
     world.start(node);
     world.run_ms(70_000);
