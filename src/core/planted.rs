@@ -273,7 +273,7 @@ bugs! {
     LogReadsOnce = "log-reads-once",
     /// The leader of a log replies while the old replica set can still serve a stale read. Q2.
     LogIgnoresFormerReplicas = "log-ignores-former-replicas",
-    /// A log needs a majority of its new replica set while a new owner is still copying. R3.
+    /// A log needs a majority of its new replica set while a new owner is still copying. R4.
     JointBallotBeforeCopy = "joint-ballot-before-copy",
     /// RENAME does not tell the directory of pages, so the collector takes them for garbage. G1.
     RenameKeepsPageOwner = "rename-keeps-page-owner",

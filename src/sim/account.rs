@@ -148,6 +148,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("S1", tally.session_reads > 0),
         ("Q2", truth.history.quorum_writes().next().is_some()),
         ("R3", !world.operator.kept_full.is_empty()),
+        ("R4", books.checked.contains("R4")),
         ("I1", books.account.faults.get("clone").is_some_and(|it| it.injected > 0)),
     ] {
         if has_run {

@@ -32,7 +32,7 @@
 //! * R1: a node deletes the partitions that it no longer owns.
 //! * R2: every rebuild ends.
 //! * R3: a join completes, and R1 holds, while the disks or the memory of the old nodes are full.
-//! * R3: during a ring change, one dead or paused node fails no request once it has been noticed.
+//! * R4: during a ring change, one dead or paused node fails no request once it has been noticed.
 //! * B1: a batch is atomic; a reader that saw part of an isolated batch sees no older value (with
 //!   several replicas, once it is acknowledged).
 //! * N1, N2: a pipeline is answered like a sequence of commands; what overlaps a write of unknown

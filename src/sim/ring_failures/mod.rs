@@ -1,4 +1,4 @@
-//! One failure during a ring change stops nothing: invariant R3.
+//! One failure during a ring change stops nothing: invariant R4.
 //!
 //! Ring probers first store enough data for a copy to take seconds. They then send plain commands
 //! and commands of the log through every working member, and none may fail while the promise of
@@ -19,7 +19,7 @@ use crate::resp::{Poll, Words, words};
 use crate::world::{Family, Place};
 use oracle::Oracle;
 
-const UNINTERRUPTED: &str = "R3 one failure during a ring change stops nothing";
+const UNINTERRUPTED: &str = "R4 one failure during a ring change stops nothing";
 /// Keys of each kind, enough to reach most partitions.
 const KEYS: u32 = 24;
 /// The data that is stored first: so many pipelines, each with so many values of this size.
@@ -85,7 +85,7 @@ impl ClientFamily for RingProbers {
         };
         if self.oracle.promises(probe.via, probe.began_us) {
             if self.oracle.has_failure_in_change {
-                io.env.books.check("R3");
+                io.env.books.check("R4");
             }
             if let Some(error) = &error {
                 let text = format!("{} through n{}: {error}", probe.name, probe.via + 1);

@@ -210,7 +210,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "full_join", ANY, |o| Slot::Flag(&mut o.log.extras.full_join)),
     // Further clients that require a healthy majority to serve writes through the log (V2).
     setting("random", "probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.probers)),
-    // Further clients whose requests must survive one failure during a ring change (R3).
+    // Further clients whose requests must survive one failure during a ring change (R4).
     setting("random", "ring_probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.ring_probers)),
     // Whether the ring changes once, and one node crashes or pauses meanwhile.
     setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
