@@ -51,10 +51,8 @@ impl Pipeline {
         })
     }
 
-    /// The memory of the request that waits for its turn, and of the rest of its call, in bytes.
+    /// The memory of the request that waits for its turn, in bytes.
     pub fn throttled_bytes(&self) -> usize {
-        self.throttled.as_ref().map_or(0, |(slot, request, _)| {
-            request.op.bytes() + size_of_val(self.peek(slot.call).call.requests())
-        })
+        self.throttled.as_ref().map_or(0, |(_, request, _)| request.op.bytes())
     }
 }

@@ -23,12 +23,14 @@ use super::call::{Call, reply_bytes};
 use super::{ClientsCall, ControlCall, Demand};
 use crate::api::{self, Fault, Outcome, Reply, Request};
 use crate::cluster::View;
-use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 pub use admission::Admitted;
 use locks::{Footprint, LockTable, Mode};
+
+/// The memory for each key of a call, in bytes: its request, its reply and its lock.
+const KEY_BYTES: usize = size_of::<Request>() + size_of::<Reply>() + 128;
 
 /// The calls of one connection that have not been answered yet.
 #[derive(Debug)]
@@ -155,9 +157,9 @@ impl Pipeline {
                 }
                 None => footprint,
             };
-            // So many requests take far more memory than the command that they came from.
-            if entry.call.requests().len() > BATCH_KEYS_MAX {
-                entry.held_bytes = size_of_val(entry.call.requests());
+            // Many requests take far more memory than the command that they came from.
+            if entry.call.requests().len() > 2 {
+                entry.held_bytes = entry.call.requests().len() * KEY_BYTES;
             }
             if let Some(layout) = layout {
                 entry.call.fit_to(layout);

@@ -192,6 +192,9 @@ impl Lane {
     }
 
     fn stuck_us(&self) -> u64 {
+        if !self.window.is_measured() {
+            return STUCK_US_MAX;
+        }
         (STUCK_TARGETS * self.window.target_us()).clamp(STUCK_US_MIN, STUCK_US_MAX)
     }
 

@@ -94,7 +94,7 @@ impl Window {
         let (first_units, units_min, slack_us, target_us_max) = match class {
             Class::Read => (128, 64, 25_000, 500_000),
             Class::Write => (128, 64, 25_000, 700_000),
-            Class::Log | Class::Publish => (64, 32, 25_000, 700_000),
+            Class::Log | Class::Publish => (32, 32, 25_000, 700_000),
             Class::Script => (4, 2, 50_000, 700_000),
             Class::Scan => (32, 8, 100_000, 500_000),
         };
@@ -116,6 +116,11 @@ impl Window {
     /// A load that causes no queueing to speak of.
     pub(super) fn quiet_units(&self) -> u64 {
         self.tuning.units_min.div_ceil(4)
+    }
+
+    /// Whether it has seen a whole round of replies.
+    pub(super) fn is_measured(&self) -> bool {
+        self.latency_us > 0
     }
 
     pub(super) fn target_us(&self) -> u64 {
