@@ -147,8 +147,6 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("A1 D2 D5 E1 E2 O2 Q1 T2", tally.ok > 0),
         ("S1", tally.session_reads > 0),
         ("Q2", truth.history.quorum_writes().next().is_some()),
-        ("R3", !world.operator.kept_full.is_empty()),
-        ("R4", books.checked.contains("R4")),
         ("I1", books.account.faults.get("clone").is_some_and(|it| it.injected > 0)),
     ] {
         if has_run {
@@ -164,6 +162,8 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("Q2", truth.ring.has_changed() && is_causal && !extras.is_rehearsal),
         ("P3", options.old_level().is_some()),
         ("R1", truth.ring.has_changed()),
+        ("R3", !world.operator.kept_full.is_empty()),
+        ("R4", books.checked.contains("R4")),
         ("I1", books.checked.contains("I1")),
         ("L1 L2 L3", options.log.conditional > 0 || !truth.ordered.keys.is_empty()),
         ("M1 M2 M3 M4 M5 M6 M7 M8 M9", options.log.transactions > 0),
