@@ -1,7 +1,6 @@
 //! The recent fsyncs of the WAL. They show a slow disk, and what a slow command has waited for.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::time::Mono;
 
@@ -17,26 +16,26 @@ const IDLE_MS: u64 = 10_000;
 
 /// When each began and ended, the oldest first.
 #[derive(Debug, Default)]
-pub struct Fsyncs(Mutex<VecDeque<(Mono, Mono)>>);
+pub struct Fsyncs(VecDeque<(Mono, Mono)>);
 
 impl Fsyncs {
-    pub fn begin(&self, now: Mono) {
-        let mut all = self.lock();
+    pub fn begin(&mut self, now: Mono) {
+        let all = &mut self.0;
         if all.len() == KEPT_MAX {
             all.pop_front();
         }
         all.push_back((now, OPEN));
     }
 
-    pub fn end(&self, now: Mono) {
-        if let Some((_, ended)) = self.lock().back_mut() {
+    pub fn end(&mut self, now: Mono) {
+        if let Some((_, ended)) = self.0.back_mut() {
             *ended = now;
         }
     }
 
     /// Whether every fsync has lately taken at least so many milliseconds.
     pub fn are_slower_than(&self, ms: u64, now: Mono) -> bool {
-        let all = self.lock();
+        let all = &self.0;
         let is_recent = all.back().is_some_and(|it| now.ms_since(it.1.min(now)) < IDLE_MS);
         let ended = all.iter().rev().filter(|it| it.1 != OPEN);
         let streak = ended.map(|(began, ended)| ended.ms_since(*began)).take_while(|&it| it >= ms);
@@ -46,15 +45,11 @@ impl Fsyncs {
     /// The microseconds that a write between these times has waited for the disk: for the fsync
     /// that was running at its start, and for the next one.
     pub(in crate::wire) fn wait_us(&self, from: Mono, to: Mono) -> u64 {
-        let all = self.lock();
+        let all = &self.0;
         let first = all.partition_point(|it| it.1 <= from);
         let count = 1 + usize::from(all.get(first).is_some_and(|it| it.0 < from));
         let overlap = |it: &(Mono, Mono)| it.1.min(to).0.saturating_sub(it.0.max(from).0);
         all.range(first..).take(count).map(overlap).sum()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(Mono, Mono)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -64,7 +59,7 @@ mod tests {
 
     /// Fsyncs without a gap, and the time at which the last one ended.
     fn taking(durations_ms: &[u64]) -> (Fsyncs, Mono) {
-        let (fsyncs, mut now) = (Fsyncs::default(), Mono(0));
+        let (mut fsyncs, mut now) = (Fsyncs::default(), Mono(0));
         for &ms in durations_ms {
             fsyncs.begin(now);
             now = now.plus_ms(ms);
@@ -88,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_write_waits_for_the_running_fsync_and_its_own() {
-        let (fsyncs, now) = taking(&[10, 20, 30, 40]);
+        let (mut fsyncs, now) = taking(&[10, 20, 30, 40]);
         assert_eq!(fsyncs.wait_us(Mono(15_000), now), 45_000);
         fsyncs.begin(now);
         assert_eq!(fsyncs.wait_us(now, now.plus_ms(5)), 5_000);

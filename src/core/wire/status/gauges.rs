@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fsyncs::Fsyncs;
 use crate::api::Replication;
@@ -95,7 +95,7 @@ pub struct Gauges {
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,
-    fsyncs: Fsyncs,
+    fsyncs: Mutex<Fsyncs>,
     /// The setting `notify-keyspace-events`, which is fixed at startup.
     pub(crate) keyspace_events: std::sync::OnceLock<EventFlags>,
     /// Samples of the recent requests of all those threads.
@@ -205,8 +205,8 @@ pub impl Gauges {
         &self.index
     }
 
-    fn fsyncs(&self) -> &Fsyncs {
-        &self.fsyncs
+    fn fsyncs(&self) -> MutexGuard<'_, Fsyncs> {
+        self.fsyncs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn configure(&self, slow_log: SlowLogSettings, keyspace_events: EventFlags) {

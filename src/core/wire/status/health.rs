@@ -200,7 +200,7 @@ mod tests {
     use crate::hash::PartitionId;
     use crate::wire::{Conditions, GaugesExt};
 
-    /// The view of n1 in a healthy cluster, in which every node is a replica of all four partitions.
+    /// The view of n1 in a healthy cluster, in which every node has all four partitions.
     fn view_of(count: u8) -> View {
         let role = |number: u8| Role {
             name: format!("n{number}"),
