@@ -41,7 +41,6 @@ impl Options {
             extras.sickness_every_us,
             extras.site_change_every_us,
             extras.ring_failure.into(),
-            extras.ring_failure.into(),
         ];
         let joins_a_site = sites.is_empty() || sites.places(sites.len() - 1).len() > 1;
         let is_drawn = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ STREAM).random_ratio(1, 3);
