@@ -299,27 +299,31 @@ macro_rules! convert {
 impl From<Own> for Message {
     fn from(message: Own) -> Self {
         convert!(message: Own {
-                    Own::Fenced { epoch, message } => {
-                        Self::Ring(RingMessage::Fenced { epoch, message: Box::new((*message).into()) })
-                    }
-                    Own::AskDigests { call, partition, cursor } => {
-                        Self::Ring(RingMessage::AskDigests { call, partition, cursor })
-                    }
-                    Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
-                    Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
-                    Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
-                    Own::Content(message) => Self::Ring(RingMessage::Content(message)),
-                    Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
-                    Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
-                    Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
-                    Own::Ring(message) => Self::Ring(match message {
-                        OwnRing::AskClock { partition } => RingMessage::AskClock { partition },
-                        OwnRing::Clock { partition, clock, is_full: false } => RingMessage::Clock { partition, clock },
-        OwnRing::Clock { partition, clock, is_full: true } => RingMessage::ClockWithoutRoom { partition, clock },
-                        OwnRing::AskRequests(page) => RingMessage::AskRequests(page),
-                        OwnRing::Requests(requests) => RingMessage::Requests(requests),
-                    }),
-                })
+            Own::Fenced { epoch, message } => {
+                Self::Ring(RingMessage::Fenced { epoch, message: Box::new((*message).into()) })
+            }
+            Own::AskDigests { call, partition, cursor } => {
+                Self::Ring(RingMessage::AskDigests { call, partition, cursor })
+            }
+            Own::Settled(message) => Self::Ring(RingMessage::Settled(Box::new((*message).into()))),
+            Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
+            Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
+            Own::Content(message) => Self::Ring(RingMessage::Content(message)),
+            Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
+            Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
+            Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
+            Own::Ring(message) => Self::Ring(match message {
+                OwnRing::AskClock { partition } => RingMessage::AskClock { partition },
+                OwnRing::Clock { partition, clock, is_full: false } => {
+                    RingMessage::Clock { partition, clock }
+                }
+                OwnRing::Clock { partition, clock, is_full: true } => {
+                    RingMessage::ClockWithoutRoom { partition, clock }
+                }
+                OwnRing::AskRequests(page) => RingMessage::AskRequests(page),
+                OwnRing::Requests(requests) => RingMessage::Requests(requests),
+            }),
+        })
     }
 }
 
