@@ -144,18 +144,22 @@ impl Options {
         let is_alone = rng.random();
         if is_alone {
             self.drop_faults();
-            (self.newcomers, self.shards) = (0, 1);
+            (self.newcomers, self.shards, self.duration_us) = (0, 1, 18_000_000);
+            (self.ops_per_s, self.log.extras.catch_up_per_s) = (self.ops_per_s.min(30), 0);
             // This restores the upgrade, and drops a prober that the level would refuse.
             self.draw_level();
         }
-        // With tiny ranges, comparing the flooders' keys would take most of the run.
-        self.range_keys = Self::calm(self.seed).range_keys;
+        // With tiny ranges, segments or pages, the flooders' keys would take most of the run. Tiny
+        // pages also make trees so deep that loading them can outlast a request.
+        let calm = Self::calm(self.seed);
+        (self.range_keys, self.segment_bytes) = (calm.range_keys, calm.segment_bytes);
         let extras = &mut self.log.extras;
+        extras.page_bytes = 0;
         let input_us = rng.random_range(150..=350);
         extras.costs = Costs { input_us, message_us: input_us, kib_us: input_us / 8 };
         extras.flooders = rng.random_range(2..=8);
-        extras.flood_commands = if is_alone { 1_000 } else { 400 } / usize::from(extras.flooders);
-        extras.flood_interval_us = 8_000_000;
+        extras.flood_commands = if is_alone { 800 } else { 300 } / usize::from(extras.flooders);
+        extras.flood_interval_us = 7_000_000;
     }
 
     /// Keeps the workloads, and drops every fault.
