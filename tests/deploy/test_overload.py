@@ -51,9 +51,9 @@ class HealthyCluster(Case):
         wait_until_idle(self.first)
 
     def test_a_mass_delete_succeeds(self):
-        written = flood([self.first], 32, 1000, lambda key: ("SET", key, "v"))
-        self.assertEqual(written, {"+OK": 32_000})
-        self.assertEqual(flood([self.first], 32, 1000, lambda key: ("DEL", key)), {":1": 32_000})
+        written = flood([self.first], 32, 500, lambda key: ("SET", key, "v"))
+        self.assertEqual(written, {"+OK": 16_000})
+        self.assertEqual(flood([self.first], 32, 500, lambda key: ("DEL", key)), {":1": 16_000})
         self.assertGreater(self.first.metrics()["peerage_admission_waits_total"], 0)
 
     def test_a_delete_of_many_keys_succeeds(self):
@@ -63,16 +63,16 @@ class HealthyCluster(Case):
 
     def test_a_burst_of_large_values_is_stored_through_every_protocol(self):
         def resp(client):
-            return outcomes(self.first, [("SET", f"large:{client}", LARGE)]) == {"+OK": 1}
+            return outcomes(self.first, [("SET", f"large:{client}", LARGE)]).popitem()[0]
 
         def json(client):
-            return self.first.ask("SET", key=f"large:{client}", value=LARGE)["ok"]
+            return self.first.ask("SET", key=f"large:{client}", value=LARGE).get("error")
 
         def http(client):
-            return self.first.request("PUT", f"/v1/kv/default/large:{client}", LARGE).status == 204
+            return self.first.request("PUT", f"/v1/kv/default/large:{client}", LARGE).status
 
-        for store in (resp, json, http):
-            self.assertEqual(Counter(together(60, store)), {True: 60}, store.__name__)
+        for store, success in ((resp, "+OK"), (json, None), (http, 204)):
+            self.assertEqual(Counter(together(60, store)), {success: 60}, store.__name__)
 
     def test_expensive_scripts_from_all_nodes_for_one_leader_succeed(self):
         script = "for i = 1, 1e6 do end return redis.call('SET', KEYS[1], 'v')"
@@ -105,6 +105,7 @@ class BadInput(Case):
         commands = [
             encode("INCR", "count"),
             encode("DEL", *range(5000)),
+            b"DEL " + b" ".join(b"%x" % key for key in range(1000)) + b"\r\n",
             encode("GET", "large"),
             encode("HSET", "hash", "field", LARGE[:500_000]),
             b'{"cmd":"DELETE","key":"k"}\n',

@@ -85,6 +85,8 @@ pub(crate) struct Client {
     stall: Option<Stall>,
     /// The memory pressure state for replies.
     memory: Memory,
+    /// The memory for clients is used up.
+    is_memory_full: bool,
     reader: Reader,
     /// The total bytes received while the client was [stuck](Reader::Stuck).
     read_ahead_bytes: u64,
@@ -171,6 +173,7 @@ impl Client {
             known_reply_bytes: 0,
             stall: None,
             memory: Memory::Ample,
+            is_memory_full: false,
             reader: Reader::Reading,
             read_ahead_bytes: 0,
             received_bytes: 0,
@@ -305,6 +308,7 @@ impl Client {
     /// Updates the memory pressure state: `is_under_pressure` if reply memory is short, `is_full`
     /// if it is exhausted.
     pub(crate) fn set_pressure(&mut self, is_under_pressure: bool, is_full: bool) {
+        self.is_memory_full = is_full;
         let is_large = self.known_reply_bytes > PRESSURE_READ_BYTES;
         self.memory = match (is_under_pressure, self.memory) {
             (false, _) => Memory::Ample,
@@ -525,7 +529,10 @@ impl Client {
                 break;
             }
             let came_bytes = self.incoming.len();
-            let Some(call) = self.codec.decode(now, self.incoming.edit()) else { break };
+            let Some(mut call) = self.codec.decode(now, self.incoming.edit()) else { break };
+            if self.is_memory_full {
+                Pipeline::refuse_if_many_keys(&mut call, PRESSURE_RETRY_MS);
+            }
             self.closing = call.closes();
             self.pipeline.push(call, came_bytes - self.incoming.len(), facts.view);
         }

@@ -22,7 +22,7 @@
 //!   stalled while large writes keep arriving, at a megabyte in three seconds or faster.
 //! * At the full limit, a reply over 4 KiB is refused with `overloaded` and its connection waits.
 //!   Its other pending requests are refused too, so that no connection holds memory while waiting
-//!   for more.
+//!   for more. So is a new command that reads or deletes more than 16 keys one by one.
 //! * One request of a node at a time may take the buffers over the limit, so any request up to
 //!   `client_bytes_max` gets through. A larger one gets an error that says so; nothing is applied,
 //!   and the connection stays open.

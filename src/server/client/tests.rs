@@ -192,6 +192,21 @@ fn calls_that_wait_for_each_other_are_counted_and_few_under_pressure() {
 }
 
 #[test]
+fn many_keys_are_counted_and_refused_once_memory_is_full() {
+    let keys = (0..100).map(|key| key.to_string()).collect::<Vec<_>>().join(" ");
+    for command in ["MGET", "DEL", "EXISTS", "WATCH"] {
+        let (mut ample, mut full) = (Harness::new(0), Harness::new(0));
+        ample.say(&format!("{command} {keys}\r\n"));
+        assert!(ample.client.kept_bytes() > 20_000, "{command}");
+        full.client.set_pressure(true, true);
+        full.say(&format!("{command} {keys}\r\nPING\r\n"));
+        let heard = full.receive(999);
+        assert!(heard.starts_with("-OVERLOADED") && heard.ends_with("+PONG\r\n"), "{heard}");
+        assert!(full.asked.is_empty());
+    }
+}
+
+#[test]
 fn the_low_water_mark_covers_an_incomplete_request() {
     let mut harness = Harness::new(0);
     for (said, awaited) in [

@@ -302,8 +302,13 @@ impl Call {
         if requests.len() > BATCH_KEYS_MAX && requests.iter().all(is_atomic_delete) {
             let bytes = requests.iter().map(|request| request.op.bytes()).sum();
             let fault = super::check::batch_too_large(requests.len(), bytes);
-            (self.work, self.asked) = (Work::One(One::Has(Box::new(Reply::Fault(fault)))), None);
+            self.refuse(fault);
         }
+    }
+
+    /// Answers a call that has sent no request yet.
+    pub(super) fn refuse(&mut self, fault: Fault) {
+        (self.work, self.asked) = (Work::One(One::Has(Box::new(Reply::Fault(fault)))), None);
     }
 
     /// Makes its requests one atomic request, where the layout allows that and asks for it.

@@ -1,9 +1,11 @@
 //! Passes the requests of a pipeline through its shard's [`Throttle`].
 
-use super::{Pipeline, RequestSlot};
-use crate::api::Request;
+use super::{KEY_BYTES, Pipeline, RequestSlot};
+use crate::api::{Fault, Request};
 use crate::cluster::View;
+use crate::limits::PRESSURE_READ_BYTES;
 use crate::time::Mono;
+use crate::wire::Call;
 use crate::wire::throttle::{Demand, Permit, Throttle, Verdict};
 
 /// What has become of a pipeline's next request.
@@ -49,6 +51,15 @@ impl Pipeline {
                 Admitted::Refused
             }
         })
+    }
+
+    /// Refuses a new call with many keys, which takes far more memory than its command did. For
+    /// use while the memory for clients is full.
+    pub fn refuse_if_many_keys(call: &mut Call, retry_after_ms: u32) {
+        if call.requests().len() * KEY_BYTES > PRESSURE_READ_BYTES {
+            let what = String::from("too much memory is held by clients to take so many keys");
+            call.refuse(Fault::Overloaded { what, retry_after_ms });
+        }
     }
 
     /// The memory of the request that waits for its turn, in bytes.

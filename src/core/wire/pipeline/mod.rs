@@ -29,8 +29,8 @@ use crate::time::Mono;
 pub use admission::Admitted;
 use locks::{Footprint, LockTable, Mode};
 
-/// The memory for each key of a call, in bytes: its request, its reply and its lock.
-const KEY_BYTES: usize = size_of::<Request>() + size_of::<Reply>() + 128;
+/// The memory for each key of a call, in bytes: mostly its request and its reply.
+const KEY_BYTES: usize = 256;
 
 /// The calls of one connection that have not been answered yet.
 #[derive(Debug)]

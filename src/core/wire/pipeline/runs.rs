@@ -174,7 +174,7 @@ impl Pipeline {
         }
     }
 
-    pub(super) fn peek(&self, number: u64) -> &Entry {
+    fn peek(&self, number: u64) -> &Entry {
         let index = usize::try_from(number - self.first).ok();
         index.and_then(|index| self.calls.get(index)).expect("a call with locks has not ended")
     }

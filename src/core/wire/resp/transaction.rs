@@ -108,6 +108,7 @@ impl Transactions {
                 }
             }
         }
+        self.watched.has_failed |= matches!((body, replies), (Body::Watched(_), Replies::One(_)));
         self.is_paused &= !matches!(
             body,
             Body::Watched(_)
