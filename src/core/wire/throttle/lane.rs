@@ -5,7 +5,9 @@
 //!
 //! A request that takes several times the target latency is *stuck*, as behind a dead peer. Stuck
 //! requests count fully against further ones of their routes, but take at most half of the window
-//! from the others. Once they time out, those that would wait behind them are refused.
+//! from the others once a later request has been quick. Until then the cause may be load, and only
+//! single requests try other routes. Once stuck requests time out, those that would wait behind
+//! them are refused.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -43,6 +45,9 @@ pub(super) struct Lane {
     /// When the window starts afresh, unless another reply comes.
     idle_at: Option<Mono>,
     last_success: Mono,
+    /// The latest start of a request that got stuck, and of one that succeeded within the target.
+    latest_stuck: Mono,
+    latest_quick: Mono,
     /// When the last request that timed out had started, and when it ended.
     last_timeout: Option<(Mono, Mono)>,
 }
@@ -83,6 +88,8 @@ impl Lane {
             stuck_routes: BTreeMap::new(),
             idle_at: None,
             last_success: Mono(0),
+            latest_stuck: Mono(0),
+            latest_quick: Mono(0),
             last_timeout: None,
         }
     }
@@ -109,6 +116,11 @@ impl Lane {
         let own = if kind == Kind::Light { &self.light } else { &self.heavy };
         let stuck = self.light.stuck.plus(self.heavy.stuck);
         let (stuck, own) = if is_route_stuck {
+            (stuck, own.moving.plus(own.stuck))
+        } else if self.latest_quick <= self.latest_stuck {
+            if own.moving.units == 0 {
+                return true;
+            }
             (stuck, own.moving.plus(own.stuck))
         } else {
             let bytes = stuck.bytes.min(STARTED_BYTES_MAX / 2);
@@ -150,6 +162,9 @@ impl Lane {
         let is_success = !matches!(reply, Reply::Fault(_));
         if is_success {
             self.last_success = now;
+            if latency_us <= self.window.target_us() {
+                self.latest_quick = self.latest_quick.max(at);
+            }
         } else if latency_us <= self.window.target_us() {
             // A quick refusal says nothing about the time that work takes.
             return self.set_aside_stuck(now);
@@ -224,6 +239,7 @@ impl Lane {
         {
             let number = self.first;
             self.remove(number);
+            self.latest_stuck = request.at;
             self.stuck.insert(number, request);
             self.senders(request.demand.kind).stuck.add(&request.demand);
             *self.stuck_routes.entry(request.demand.route).or_default() += 1;

@@ -207,6 +207,19 @@ fn requests_for_a_dead_partition_do_not_starve_others() {
 }
 
 #[test]
+fn a_very_slow_server_is_not_taken_for_many_dead_partitions() {
+    let mut model = Model::new(10_000, 1_000);
+    for partition in 2..300 {
+        model.add(0, Class::Log, Kind::Light).demand.route.0 = Some(PartitionId(partition));
+    }
+    model.run(1_000);
+    model.busy_until += 3_000_000;
+    model.run(3_000);
+    let in_flight: usize = model.throttles.values().map(Throttle::in_flight).sum();
+    assert!(in_flight < 50, "{in_flight}");
+}
+
+#[test]
 fn a_long_pipeline_is_refused_once_its_first_commands_have_timed_out() {
     let mut model = Model::new(100, 1_000);
     let client = model.add(0, Class::Log, Kind::Heavy);
