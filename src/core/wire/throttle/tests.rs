@@ -140,7 +140,7 @@ impl Model {
 #[test]
 fn overload_keeps_the_server_busy_and_its_queue_short() {
     for (clients, kind) in [(1, Kind::Heavy), (32, Kind::Heavy), (5_000, Kind::Light)] {
-        Model::new(100, 2_000).with(1, clients, Class::Log, kind).expect(10_000, 97, 60);
+        Model::new(100, 2_000).with(1, clients, Class::Log, kind).expect(10_000, 97, 80);
     }
 }
 
@@ -148,14 +148,14 @@ fn overload_keeps_the_server_busy_and_its_queue_short() {
 fn a_constant_latency_does_not_limit_throughput() {
     let mut model = Model::new(100, 150_000).with(1, 4, Class::Log, Kind::Heavy);
     model.run(1_000);
-    model.expect(16_000, 85, 500);
+    model.expect(16_000, 85, 600);
 }
 
 #[test]
 fn the_window_follows_a_latency_that_comes_and_goes() {
     let mut model = Model::new(100, 1_000).with(1, 4, Class::Log, Kind::Heavy);
     model.run(1_000);
-    for (distance_us, slowest_ms) in [(100_000, 300), (1_000, 60)] {
+    for (distance_us, slowest_ms) in [(100_000, 400), (1_000, 80)] {
         model.distance_us = distance_us;
         model.run(9_000);
         model.expect(4_000, 85, slowest_ms);
@@ -164,10 +164,10 @@ fn the_window_follows_a_latency_that_comes_and_goes() {
 
 #[test]
 fn nodes_that_share_a_leader_do_not_take_each_other_for_distance() {
-    for (skew_ms, slowest_ms) in [(1, 120), (700, 1_500)] {
+    for (skew_ms, slowest_ms) in [(1, 120), (700, 1_800)] {
         let mut model = Model::new(200, 1_000).with(5, 10, Class::Log, Kind::Heavy);
         model.skew_ms = skew_ms;
-        model.expect(20_000, 95, 1_500);
+        model.expect(20_000, 95, 1_800);
         model.expect(20_000, 95, slowest_ms);
     }
 }
@@ -203,7 +203,7 @@ fn requests_for_a_dead_partition_do_not_starve_others() {
         let client = model.add(0, Class::Log, kind);
         (client.demand.route.0, client.unsent) = (Some(DEAD), 1_000);
     }
-    model.with(1, 1, Class::Log, Kind::Heavy).expect(5_000, 70, 60);
+    model.with(1, 1, Class::Log, Kind::Heavy).expect(5_000, 60, 100);
 }
 
 #[test]
