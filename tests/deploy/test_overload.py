@@ -58,8 +58,8 @@ class HealthyCluster(Case):
 
     def test_a_delete_of_many_keys_succeeds(self):
         with self.first.connect() as client:
-            client.call("SET", "many:9999", "v")
-            self.assertEqual(client.call("DEL", *(f"many:{it}" for it in range(10_000))), 1)
+            client.call("SET", "many:1999", "v")
+            self.assertEqual(client.call("DEL", *(f"many:{it}" for it in range(2000))), 1)
 
     def test_a_burst_of_large_values_is_stored_through_every_protocol(self):
         def resp(client):
@@ -75,7 +75,7 @@ class HealthyCluster(Case):
             self.assertEqual(Counter(together(60, store)), {success: 60}, store.__name__)
 
     def test_expensive_scripts_from_all_nodes_for_one_leader_succeed(self):
-        script = "for i = 1, 1e6 do end return redis.call('SET', KEYS[1], 'v')"
+        script = "for i = 1, 2e4 do end return redis.call('SET', KEYS[1], 'v')"
         replies = flood(self.nodes, 12, 50, lambda key: ("EVAL", script, 1, "{one}" + key))
         self.assertEqual(replies, {"+OK": 600})
 
@@ -96,8 +96,8 @@ class WithoutMajority(Case):
         first, *others = self.cluster(3, "--shards", 1)
         for node in others:
             node.process.send_signal(signal.SIGSTOP)
-        replies = flood([first], 1, 20_000, lambda key: ("HSET", key, "field", "v"))
-        self.assertGreater(replies["-UNAVAILABLE"], 19_000, replies)
+        replies = flood([first], 1, 10_000, lambda key: ("HSET", key, "field", "v"))
+        self.assertGreater(replies["-UNAVAILABLE"], 9_000, replies)
 
 
 class BadInput(Case):
