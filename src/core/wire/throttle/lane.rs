@@ -94,8 +94,11 @@ impl Lane {
         }
     }
 
-    pub(super) fn limit(&self, now: Mono) -> u64 {
-        self.window.limit(now)
+    /// The largest run that would not take the load far beyond the window.
+    pub(super) fn run_units_max(&self, now: Mono) -> u64 {
+        let limit = self.window.limit(now);
+        let stuck = self.light.stuck.plus(self.heavy.stuck);
+        limit.saturating_sub(self.moving().plus(stuck).units).max(limit / 4)
     }
 
     pub(super) fn queue(&mut self, kind: Kind) -> &mut VecDeque<Waiter> {
@@ -112,7 +115,7 @@ impl Lane {
     }
 
     pub(super) fn has_room(&self, kind: Kind, is_route_stuck: bool, now: Mono) -> bool {
-        let limit = self.limit(now);
+        let limit = self.window.limit(now);
         let own = if kind == Kind::Light { &self.light } else { &self.heavy };
         let stuck = self.light.stuck.plus(self.heavy.stuck);
         let (stuck, own) = if is_route_stuck {

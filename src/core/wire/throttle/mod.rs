@@ -234,7 +234,7 @@ impl Throttle {
 
     /// How many scripts may share a commit, and so a timeout.
     pub(super) fn scripts_max(&mut self, now: Mono) -> u64 {
-        self.lane(Class::Script).limit(now)
+        self.lane(Class::Script).run_units_max(now)
     }
 
     fn lane(&mut self, class: Class) -> &mut Lane {
