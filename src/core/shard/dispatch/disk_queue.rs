@@ -7,6 +7,9 @@
 //! Waiting clients keep their place in the admission window, and a long queue pauses the peer
 //! links. A disk that is slow or hung pauses no link. The queue then reaches its bound, and further
 //! writes go on to their handlers, which refuse them.
+//!
+//! On a single node the oldest write goes on instead. A pipeline there has several SETs of one key
+//! in flight, and none may overtake another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,6 +86,10 @@ fn leaves_to_others(cx: &Context<'_>) -> bool {
     cx.is(Condition::Stalled) && cx.view.layout().is_some_and(|layout| layout.roles.len() > 1)
 }
 
+fn is_alone(cx: &Context<'_>) -> bool {
+    cx.view.layout().is_some_and(|layout| layout.roles.len() == 1)
+}
+
 impl Cost {
     fn of_request(request: &Request) -> Option<Self> {
         let Request { op, left_ms, .. } = request;
@@ -127,19 +134,19 @@ impl DiskQueue {
     /// The cost of a request, if it has to wait.
     #[inline]
     pub(super) fn delays_request(&self, cx: &Context<'_>, request: &Request) -> Option<Cost> {
-        if matches!(request.op, Op::Get { .. }) || has_room(cx) {
+        if matches!(request.op, Op::Get { .. }) || self.is_empty() && has_room(cx) {
             return None;
         }
-        Cost::of_request(request).filter(|_| self.bytes < capacity(cx.memory.0))
+        Cost::of_request(request).filter(|_| self.bytes < capacity(cx.memory.0) || is_alone(cx))
     }
 
     /// The cost of a message, if it has to wait.
     #[inline]
     pub(super) fn delays_message(&self, cx: &Context<'_>, message: &Message) -> Option<Cost> {
-        if has_room(cx) {
+        if self.is_empty() && has_room(cx) {
             return None;
         }
-        Cost::of_message(message).filter(|_| self.bytes < capacity(cx.memory.0))
+        Cost::of_message(message).filter(|_| self.bytes < capacity(cx.memory.0) || is_alone(cx))
     }
 
     #[cold]
@@ -160,7 +167,7 @@ impl DiskQueue {
         let &(gives_up, most_urgent) = self.timeouts.first()?;
         let number = if gives_up <= now {
             most_urgent
-        } else if has_room(cx) {
+        } else if has_room(cx) || is_alone(cx) && self.overflows(cx.memory.0) {
             *self.entries.first_key_value()?.0
         } else {
             *self.movable.first().filter(|_| leaves_to_others(cx))?
@@ -179,6 +186,13 @@ impl DiskQueue {
             Write::Peer(_, message) => message.set_left_ms(left_ms),
         }
         Some(write)
+    }
+
+    /// Whether the queue would be full even without its oldest write.
+    fn overflows(&self, memory_bytes: usize) -> bool {
+        self.entries.first_key_value().is_some_and(|(_, oldest)| {
+            self.bytes - ENTRY_BYTES - oldest.cost.bytes >= capacity(memory_bytes)
+        })
     }
 
     pub(super) fn deadline(&self) -> Option<Mono> {

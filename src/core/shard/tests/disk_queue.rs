@@ -63,10 +63,14 @@ fn a_long_queue_pauses_the_links_briefly_and_a_full_one_refuses() {
     let large = put(&key(), vec![0; 1 << 20], WriteContext::Known);
     let until = world.now.mono.plus_ms(BACKPRESSURE_MS_MAX);
     assert_eq!(world.nodes[0].units[0].shard.pauses_links_until(), None);
-    for _ in 0..DISK_QUEUE_BYTES_MAX >> 20 {
+    let oldest = world.ask(0, 0, large.clone());
+    for _ in 1..DISK_QUEUE_BYTES_MAX >> 20 {
         world.ask(0, 0, large.clone());
     }
     assert!(world.replies.is_empty());
     assert_eq!(world.nodes[0].units[0].shard.pauses_links_until(), Some(until));
-    assert!(matches!(world.call(0, large), Reply::Fault(Fault::Overloaded { .. })));
+    let newest = world.ask(0, 0, large);
+    world.run_until(world.now.mono.plus_ms(10));
+    assert!(matches!(world.replies[&oldest], Reply::Fault(Fault::Overloaded { .. })));
+    assert!(!world.replies.contains_key(&newest), "it has overtaken the others");
 }
