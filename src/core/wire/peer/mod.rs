@@ -27,7 +27,7 @@
 //! | 1, 2, 62 | hello, its answer, a refusal | `greeting.rs` |
 //! | 3 | a message of the control plane | postcard |
 //! | 4, 5 | challenge, proof | `entry.rs` |
-//! | 9 | conditions | from bit 0: disk full, out of memory, disk stalled, shard stuck |
+//! | 9 | conditions | a bit for each (`status/conditions.rs`); the upper four from version 5 on |
 //! | 10 | compressed frames, at most 16 MiB | `compression.rs` |
 //! | 11 | locations | postcard: node ids, each with `IP:PORT` as text |
 //! | 13 | usage | postcard: a request, or keys, memory, disk and request counters |
