@@ -71,6 +71,7 @@ impl Consensus {
         let caller = Caller {
             node: me,
             call: cx.operations.call(submission.id, 0),
+            arrived: cx.now.mono,
             deadline: submission.deadline,
         };
         let task = std::mem::replace(&mut submission.job.task, Task::Barrier);

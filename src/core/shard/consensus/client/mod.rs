@@ -196,13 +196,17 @@ impl Submission {
         // Once all attempts have been turned away, the next one is a first attempt again.
         self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
         let round_trips = &cx.latency.round_trips;
-        let margin_ms = u64::from(MARGIN_MS) + round_trips.allowance_ms(node);
+        let distance_ms = round_trips.allowance_ms(node);
+        // If the refusal of a late repeat did not return in time, the outcome would be unknown.
+        let return_ms = if self.open.is_empty() { 0 } else { 2 * distance_ms };
+        let margin_ms_max = u64::from(left_ms / 4) + return_ms;
+        let margin_ms = (u64::from(MARGIN_MS) + distance_ms).min(margin_ms_max);
         let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
         let retry_ms = Patience::LogLeader(&self.job).ms(cx)
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),
-            left_ms: left_ms - margin_ms.min(left_ms / 4),
+            left_ms: left_ms.saturating_sub(margin_ms),
             avoid: self.avoid.iter().copied().chain(self.referrer).collect(),
             job: Job { is_retry: self.job.is_retry || self.may_be_applied(), ..self.job.clone() },
         };

@@ -250,9 +250,9 @@ impl ConsensusLog {
 
     /// This node is no replica any more: its callers must ask elsewhere.
     pub(super) fn close(self) -> Vec<(Caller, Done)> {
-        let submitted = self.inbox.into_iter().filter_map(|(node, deadline, envelope)| {
+        let submitted = self.inbox.into_iter().filter_map(|(node, arrived, envelope)| {
             let Body::Submit { call, .. } = envelope.body else { return None };
-            Some((Caller { node, call, deadline }, Done::Elsewhere(None)))
+            Some((Caller { node, call, arrived, deadline: arrived }, Done::Elsewhere(None)))
         });
         self.leader
             .into_iter()
@@ -333,7 +333,8 @@ impl Replica {
     ) {
         match body {
             Body::Submit { call, left_ms, avoid, job } => {
-                let caller = Caller { node: from, call, deadline: at.plus_ms(left_ms.into()) };
+                let deadline = at.plus_ms(left_ms.into());
+                let caller = Caller { node: from, call, arrived: at, deadline };
                 self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
             }
             Body::Poll { position } => self.on_poll(env, from, position, leader.is_some()),

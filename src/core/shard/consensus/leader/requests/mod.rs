@@ -4,6 +4,7 @@
 mod blocked;
 mod cold;
 mod large_scripts;
+mod lateness;
 
 use std::collections::VecDeque;
 
@@ -46,6 +47,7 @@ pub(super) struct Requests {
 pub(crate) struct Caller {
     pub(crate) node: NodeId,
     pub(crate) call: CallId,
+    pub(crate) arrived: Mono,
     pub(crate) deadline: Mono,
 }
 

@@ -104,6 +104,11 @@ impl<'a> Evaluation<'a> {
         self.late_bytes.is_some()
     }
 
+    /// Whether a request is answered by the result of an earlier attempt.
+    pub(super) fn has_result(&self, waiter: &Waiter) -> bool {
+        self.results.replay(&waiter.job).is_some()
+    }
+
     /// Evaluates one request. An error refuses this attempt only, and is not remembered. Returns
     /// `None` if the request waits for pages, or has found keys that the next round must read.
     pub(crate) fn run(

@@ -157,12 +157,15 @@ impl Round {
     ) -> Vec<PendingReply> {
         let mut pending = Vec::with_capacity(self.waiters.len());
         let (mut waiters, mut unfinished) = (self.waiters.drain(..), None);
+        let round_trip_ms = env.round_trip_ms();
         while evaluation.takes_more()
             && let Some(waiter) = waiters.next()
         {
             let Some(mut waiter) = requests.unless_held(waiter, env.now()) else { continue };
             let caller = waiter.caller;
-            let is_late = caller.deadline <= env.now();
+            let is_late = caller.deadline <= env.now()
+                || waiter.is_too_late_to_propose(env.now(), round_trip_ms)
+                    && !evaluation.has_result(&waiter);
             let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter.job) {
                 Err(term.too_slow(env))
             } else {
