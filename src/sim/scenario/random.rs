@@ -149,12 +149,10 @@ impl Options {
             // This restores the upgrade, and drops a prober that the level would refuse.
             self.draw_level();
         }
-        // With tiny ranges, segments or pages, the flooders' keys would take most of the run. Tiny
-        // pages also make trees so deep that loading them can outlast a request.
+        // With tiny ranges or segments, the flooders' keys would take most of the run.
         let calm = Self::calm(self.seed);
         (self.range_keys, self.segment_bytes) = (calm.range_keys, calm.segment_bytes);
         let extras = &mut self.log.extras;
-        extras.page_bytes = 0;
         let input_us = rng.random_range(150..=350);
         extras.costs = Costs { input_us, message_us: input_us, kib_us: input_us / 8 };
         extras.flooders = rng.random_range(2..=8);
