@@ -44,8 +44,9 @@ impl Shell {
     /// the number of publications that other nodes should get.
     pub(crate) fn deliver_messages(&self, worker: &mut Worker, touched: &mut Vec<u32>) -> u64 {
         // A message has one delivery for its channel, and one for each pattern that matches.
-        let is_same =
-            |one: &Delivery, next: &Delivery| std::ptr::eq(&one.message[..], &next.message[..]);
+        let is_same = |one: &Delivery, next: &Delivery| {
+            std::ptr::eq(&raw const one.message[..], &raw const next.message[..])
+        };
         for deliveries in worker.take_deliveries().chunk_by(is_same) {
             self.deliver_message(worker, deliveries, touched);
         }
