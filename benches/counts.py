@@ -10,7 +10,9 @@ sends fixed requests and waits for their replies, so batches have the same size 
 Instructions are those in user space, without the control thread and the shard's periodic work,
 which grow with the time taken. Two costs that exist only under Valgrind are left out too: the
 SHA-256 of a key, which it forces into software, and reading the clock, which it turns into a system
-call. Peer messages are counted on three nodes without Valgrind, if the binary reports them.
+call. Fsyncs and log bytes are counted without Valgrind, under which a node is so slow that
+admission control splits a pipeline of scripts. So are peer messages, on three nodes, if the binary
+reports them.
 With --profiles, Callgrind's files are kept for callgrind_annotate.
 """
 
@@ -154,17 +156,24 @@ def count_on_one_node(
 ) -> Row:
     with node.connect() as connection:
         send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
-        before = disk_work(connection)
         control(node.process.pid, "--zero")
         send(connection, command, options.keys, options.pipeline)
         control(node.process.pid, "--dump")
-        disk = [after - first for first, after in zip(before, disk_work(connection), strict=True)]
     (profile,) = directory.glob("profile.*")
-    counts = [*read_profile(profile), *disk]
+    counts = read_profile(profile)
     if options.profiles:
         shutil.copy(profile, options.profiles / f"{Path(binary).name}-{command}")
     profile.unlink()
     return {name: count / options.keys for name, count in zip(MARGINS, counts, strict=False)}
+
+
+def count_disk_work(node: Node, command: str, options: argparse.Namespace) -> Row:
+    with node.connect() as connection:
+        send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
+        before = disk_work(connection)
+        send(connection, command, options.keys, options.pipeline)
+        counts = zip(("fsyncs", "log bytes"), before, disk_work(connection), strict=True)
+    return {name: (last - first) / options.keys for name, first, last in counts}
 
 
 def count_messages(nodes: list[Node], command: str, options: argparse.Namespace) -> Row:
@@ -207,6 +216,11 @@ def measure(binary: str, options: argparse.Namespace, budgets: dict[str, Row]) -
     with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as node:
         for command, row in rows.items():
             count = partial(count_on_one_node, binary, command, options, node, Path(name))
+            row.update(repeated(count, budgets.get(command, {})))
+    with temporary_nodes(1, "--shards", 1, binary=binary) as nodes:
+        form(nodes)
+        for command, row in rows.items():
+            count = partial(count_disk_work, nodes[0], command, options)
             row.update(repeated(count, budgets.get(command, {})))
     with temporary_nodes(3, "--shards", 1, "--partitions", 64, binary=binary) as nodes:
         form(nodes)
