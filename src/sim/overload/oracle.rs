@@ -5,6 +5,9 @@
 //!
 //! A busy node counts as healthy. Nothing is demanded until all nodes and links have been healthy
 //! for [`RECOVERY_US`] before a request can have started.
+//!
+//! Some clients repeat a write that has succeeded. If it returns old values, the repeat ends as
+//! unknown on an idle cluster too. Nodes never repeat such a write themselves.
 
 use peerage_core::limits::WRITE_TIMEOUT_MS;
 
@@ -12,6 +15,7 @@ use crate::clients::io::Io;
 
 const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
 const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
+const REPEATED: &str = "a client repeated a write whose reply was not kept";
 /// The time that nodes get to find each other after a fault.
 const RECOVERY_US: u64 = 5_000_000;
 
@@ -28,7 +32,10 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let is_unknown =
         |line: &&str| line.starts_with("-UNKNOWN") || line.contains(r#""code":"outcome_unknown""#);
-    if let Some(line) = text.lines().find(is_unknown) {
+    for line in text.lines().filter(is_unknown) {
+        if io.env.books.excuses(REPEATED, line.contains("an earlier attempt was applied, and")) {
+            continue;
+        }
         io.truth.sample_health(io.env, io.hosts);
         // The first of a flood says all.
         let is_first = io.truth.history.violations().iter().all(|it| it.invariant != NO_UNKNOWN);

@@ -74,6 +74,7 @@ fn an_unknown_outcome_is_a_violation_only_in_a_healthy_cluster() {
     for (reply, has_crash, violations) in [
         ("+OK\r\n-UNKNOWN too late\r\n", false, 1),
         (r#"{"ok":false,"code":"outcome_unknown"}"#, false, 1),
+        ("-UNKNOWN an earlier attempt was applied, and its reply is gone\r\n", false, 0),
         ("-OVERLOADED try again\r\n", false, 0),
         ("-UNKNOWN too late\r\n", true, 0),
     ] {
