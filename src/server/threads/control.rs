@@ -270,7 +270,11 @@ async fn run_timers(control: Rc<Control>) {
         }
         tokio::select! {
             biased;
-            () = &mut timer, if deadline.is_some() => control.step(Input::Tick),
+            () = &mut timer, if deadline.is_some() => {
+                control.step(Input::Tick);
+                // After a slow tick the next one is already due, and must not starve the links.
+                tokio::task::yield_now().await;
+            }
             () = control.stepped.notified() => {}
         }
     }

@@ -140,21 +140,26 @@ impl Layout {
         if !target.contains(&node) {
             return false;
         }
+        if !old.contains(&node) {
+            return true;
+        }
+        // Only the site of a leaver can shrink. Sites are costly to look up.
+        let leavers = old.iter().filter(|it| self.has_sites() && !target.contains(it));
+        let mut left_sites = leavers.map(|&it| self.site_of(it));
         // A quorum write may be missing on a minority of the old set. The next change and every
         // rebuild count on it being missing on no more than a minority of the new one.
         let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
         let local_minority = |set| minority(&self.in_site(set, self.site_of(node)));
         let may_miss = minority(target) < minority(old)
-            || self.has_sites()
+            || left_sites.clone().any(|site| site == self.site_of(node))
                 && local_minority(target) < local_minority(old)
                 && !planted(ExtraBug::ShrunkSiteNotCopied);
         // Writes at `local` may be in no other site than one that leaves.
-        let loses_site = self.has_sites()
-            && old.iter().any(|&it| self.in_site(target, self.site_of(it)).is_empty());
+        let loses_site = left_sites.any(|site| target.iter().all(|&it| self.site_of(it) != site));
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
         let stays_short = self.extension.ring.is_short && target.len() < usize::from(self.replicas);
         let reconciles = self.is_reconciling() || stays_short && self.reconciles_short_sets();
-        may_miss || loses_site || !old.contains(&node) || reconciles && has_source()
+        may_miss || loses_site || reconciles && has_source()
     }
 
     fn reconciles_short_sets(&self) -> bool {

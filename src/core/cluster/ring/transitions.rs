@@ -259,16 +259,21 @@ impl Layout {
     ) -> BTreeSet<NodeId> {
         let Some(change) = &self.extension.ring.change else { return BTreeSet::new() };
         let current = |node| report_of(node).filter(|report| report.epoch == self.ring_epoch());
+        let is_pending = |node| current(node).is_none_or(|report| !report.is_ready());
         let mut working = BTreeSet::new();
         let mut unaware = BTreeSet::new();
         for id in self.partition_ids() {
             let other = &change.other.0[usize::from(id.0)];
-            let has_work = |node: &NodeId| {
-                self.must_receive(*node, id)
-                    || self.must_hand_over(*node, id)
-                    || self.must_confirm_log(*node, id)
+            let has_work = |node| {
+                self.must_receive(node, id)
+                    || self.must_hand_over(node, id)
+                    || self.must_confirm_log(node, id)
             };
-            working.extend(other.iter().copied().filter(has_work));
+            for &node in other {
+                if !working.contains(&node) && is_pending(node) && has_work(node) {
+                    working.insert(node);
+                }
+            }
             if change.stage == Stage::Joint || self.joint_replica_set(id).is_none() {
                 continue;
             }
@@ -285,8 +290,7 @@ impl Layout {
         if change.stage == Stage::Moved {
             working.extend(&change.leaves);
         }
-        working.retain(|&node| !self.is_given_up(node));
-        working.retain(|&node| current(node).is_none_or(|report| !report.is_ready()));
+        working.retain(|&node| !self.is_given_up(node) && is_pending(node));
         &working | &unaware
     }
 
