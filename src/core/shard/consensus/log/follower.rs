@@ -92,7 +92,11 @@ impl Follower {
         from: NodeId,
         (mut append, basis): (Append, Option<Arc<Basis>>),
     ) {
-        let decided = (append.phase == Phase::Decided).then_some(append.head.id);
+        // A full replica refuses anti-entropy, so only its own vote can bring it those values.
+        let is_decided = append.phase == Phase::Decided
+            || acceptor.vote().is_some_and(|(_, own)| is_without_values(&append.head, &own.head))
+                && env.is_full();
+        let decided = is_decided.then_some(append.head.id);
         for id in append.head.parent.into_iter().chain(decided) {
             self.learn_by_id(env, acceptor, id);
         }
@@ -308,6 +312,12 @@ impl Follower {
         };
         env.send_durably(*leader, body);
     }
+}
+
+/// Whether `proposed` is the entry `own` after [`LogEntry::without_values`]. A leader proposes that
+/// only if it has applied the entry, which is thus decided.
+fn is_without_values(proposed: &Head, own: &Head) -> bool {
+    proposed.id == own.id && proposed.before == own.last && own.before != own.last
 }
 
 /// How far the log is applied here, without what a rollback would take back.
