@@ -36,6 +36,7 @@ const PART_PAGES: usize = 16;
 const CHECKPOINT_MS: u64 = 3_000;
 /// The longest pause after a failure.
 const PAUSE_MS_MAX: u64 = 500;
+const WRITE_TIMEOUT_MS_MAX: u32 = 4 * TIMEOUT_MS;
 
 #[derive(Debug)]
 pub(crate) struct ConversionOp {
@@ -51,6 +52,8 @@ pub(crate) struct ConversionOp {
     deleted_before: Option<u64>,
     batch_keys: u32,
     part_bytes: usize,
+    /// It backs off, because cold pages and distant sites can make even a small write slow.
+    write_timeout_ms: u32,
     failing_since: Option<Mono>,
     next_checkpoint: Mono,
     wake: Mono,
@@ -99,6 +102,7 @@ pub(crate) fn on_view(cx: &mut Context<'_>, page_bytes: Option<usize>) {
             deleted_before: None,
             batch_keys: KEYS_MIN,
             part_bytes: PART_PAGES * page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),
+            write_timeout_ms: TIMEOUT_MS,
             failing_since: None,
             next_checkpoint: cx.now.mono.plus_ms(CHECKPOINT_MS),
             wake: cx.now.mono,
@@ -149,6 +153,10 @@ impl ConversionOp {
 
     fn on_reply(mut self: Box<Self>, cx: &mut Context<'_>, index: usize, reply: Reply) {
         let next = match (std::mem::replace(&mut self.state, State::Paused), reply) {
+            (State::Writing(_), Reply::Fault(fault)) if missing_member(cx.view).is_none() => {
+                self.write_timeout_ms = WRITE_TIMEOUT_MS_MAX.min(2 * self.write_timeout_ms);
+                Err(fault)
+            }
             (_, Reply::Fault(fault)) => Err(fault),
             (State::Counting { is_second }, reply) => {
                 self.on_census(cx, Census::in_reply(&reply), is_second)
@@ -166,7 +174,9 @@ impl ConversionOp {
 
     fn enter(mut self: Box<Self>, cx: &mut Context<'_>, next: Result<State, Fault>) {
         let now = cx.now.mono;
-        self.wake = now.plus_ms(u64::from(TIMEOUT_MS) + PAUSE_MS_MAX);
+        let is_writing = matches!(next, Ok(State::Writing(_)));
+        let timeout_ms = if is_writing { self.write_timeout_ms } else { TIMEOUT_MS };
+        self.wake = now.plus_ms(u64::from(timeout_ms) + PAUSE_MS_MAX);
         self.state = next.unwrap_or_else(|fault| self.on_failure(cx, &fault));
         if let State::Proposing(step) = &self.state {
             propose(cx, self.target.id(), step.clone());
@@ -305,7 +315,10 @@ impl ConversionOp {
             log_requests::submit_keyed(
                 cx,
                 cx.origin_of(self.id, index),
-                at_all(Op::Conditional(Box::new(task.command))),
+                Request {
+                    left_ms: self.write_timeout_ms,
+                    ..at_all(Op::Conditional(Box::new(task.command)))
+                },
             )?;
             writes.running.insert(index, task.rest);
         }
