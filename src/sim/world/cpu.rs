@@ -12,7 +12,7 @@ use super::process::Effect;
 /// The inputs of a turn that has a cost. This bounds the work whose output leaves too early.
 const CHARGED_INPUTS_MAX: usize = 32;
 
-/// What a shard pays, in microseconds. By default work is free.
+/// The processor time of a shard's work, in microseconds; 0 by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_field_names, reason = "names end with their unit")]
 pub(crate) struct Costs {

@@ -159,7 +159,7 @@ impl DiskQueue {
         self.entries.insert(self.arrivals, Entry { write, cost, since: now, gives_up });
     }
 
-    /// Takes a write whose wait is over, with the time that it has left. Call it after every step
+    /// Returns the next write that may run, with its remaining timeout. Call it after every step
     /// in which a write waits, until it returns `None`.
     pub(super) fn pop(&mut self, cx: &Context<'_>) -> Option<Write> {
         let now = cx.now.mono;

@@ -2,7 +2,7 @@
 //!
 //! The pipeline stamps each call as it moves on, which gives the waits before and after its run.
 //! Nothing follows a request through the shards, so the run is divided afterwards: a write has
-//! waited for the fsyncs of this node at its start, and the rest is put down to whoever served it.
+//! waited for the fsyncs of this node at its start, and the rest counts as time at the replicas.
 
 use crate::api::{Command, Mode, Op, Request};
 use crate::config::Durability;

@@ -107,11 +107,11 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("cluster", "sync_bytes_per_s", ANY, |o| Slot::Long(&mut o.log.extras.sync_bytes_per_s)),
     // Each node's space for hints.
     setting("cluster", "hint_bytes", ANY, |o| Slot::Long(&mut o.hint_bytes)),
-    // The processor time that a shard pays for each request or message that it takes.
+    // The processor time that a shard spends on each request or message that it receives.
     setting("cluster", "input_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.input_us)),
-    // The processor time that a shard pays for each message to another node.
+    // The processor time that a shard spends on each message to another node.
     setting("cluster", "message_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.message_us)),
-    // The processor time that a shard pays for each KiB that it sends or stores.
+    // The processor time that a shard spends on each KiB that it sends or stores.
     setting("cluster", "kib_cost", COST, |o| Slot::Time(&mut o.log.extras.costs.kib_us)),
     // Message latency, such as `"1ms..20ms"`.
     setting("network", "delay", ANY_TIME, |o| {
