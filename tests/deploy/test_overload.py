@@ -91,6 +91,19 @@ class HealthyCluster(Case):
             self.assertEqual({client.receive()[1] for client in clients}, {"job"})
 
 
+class IdleNode(Case):
+    def test_a_long_pipeline_may_begin_with_large_replies(self):
+        (node,) = self.cluster(1, "--memory-bytes", "256MiB", "--shards", 2)
+        values = {"small": "v"} | {f"large:{number}": LARGE for number in range(6)}
+        keys = [*values, *["small"] * 1000]
+        for _ in range(4):
+            with node.connect() as client:
+                client.pipeline([("SET", *pair) for pair in values.items()])
+                client.pipeline([("GET", f"none:{number}") for number in range(500)])
+                replies = client.pipeline([("GET", key) for key in keys])
+                self.assertTrue(replies == [values[key] for key in keys])
+
+
 class WithoutMajority(Case):
     def test_a_long_pipeline_is_refused(self):
         first, *others = self.cluster(3, "--shards", 1)

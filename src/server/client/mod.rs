@@ -81,6 +81,9 @@ pub(crate) struct Client {
     reply_bytes: usize,
     /// Like `reply_bytes`, but without a new connection's initial guess.
     known_reply_bytes: usize,
+    /// The memory set aside for each reply: `known_reply_bytes` when the last request started. The
+    /// in-flight limit held for that size, so one large reply cannot inflate a long pipeline.
+    reserved_bytes: usize,
     /// The limit that stopped the last [`Client::advance`] early.
     stall: Option<Stall>,
     /// The memory pressure state for replies.
@@ -171,6 +174,7 @@ impl Client {
             large: InFlight::default(),
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
+            reserved_bytes: 0,
             stall: None,
             memory: Memory::Ample,
             is_memory_full: false,
@@ -328,11 +332,12 @@ impl Client {
         self.on_reply(number, out_of_memory());
         self.memory = Memory::Gone;
         self.known_reply_bytes = self.known_reply_bytes.max(bytes);
+        self.reply_bytes = self.reply_bytes.max(bytes);
     }
 
-    /// The expected size of the next reply; 0 = not known yet.
+    /// The bytes of the next reply that [`Client::kept_bytes`] counts already.
     pub(crate) fn expected_bytes(&self) -> usize {
-        self.known_reply_bytes
+        self.reserved_bytes
     }
 
     /// Stops taking input, and queues `text` as a final error unless other replies are pending.
@@ -377,7 +382,7 @@ impl Client {
 
     /// The memory held in bytes: partial, waiting and large requests, unread and expected replies.
     pub(crate) fn kept_bytes(&self) -> usize {
-        let expected = self.requests.len() * self.known_reply_bytes + self.large.kept_bytes();
+        let expected = self.requests.len() * self.reserved_bytes + self.large.kept_bytes();
         let buffered = self.incoming.kept_bytes() + self.outgoing.kept_bytes();
         buffered
             + self.pending_bytes()
@@ -715,6 +720,7 @@ impl Client {
             };
             let number = self.next_request();
             self.requests.push_back(Some((slot, permit)));
+            self.reserved_bytes = self.known_reply_bytes;
             self.large.add(number, &request);
             if !submit(number, request) {
                 return Some(Stall::Inbox);
