@@ -5,14 +5,16 @@
     benches/counts.py --check BINARY      also fails if one is above benches/budgets.json
     benches/counts.py --record BINARY     writes that file
 
-Each binary runs as one durable node with one shard under Valgrind's Callgrind. A single connection
-sends fixed requests and waits for their replies, so batches have the same size on every machine.
-Instructions are those in user space, without the control thread and the shard's periodic work,
-which grow with the time taken. Two costs that exist only under Valgrind are left out too: the
-SHA-256 of a key, which it forces into software, and reading the clock, which it turns into a system
-call. Fsyncs and log bytes are counted without Valgrind, under which a node is so slow that
-admission control splits a pipeline of scripts. So are peer messages, on three nodes, if the binary
-reports them.
+Each binary runs as one node with one shard, as one node with two shards, and as three nodes with
+one shard each. The nodes are durable and have 1,024 partitions, and counts are summed over them. A
+single connection sends pipelines of fixed requests, and waits for their replies.
+
+Valgrind's Callgrind counts the instructions in user space, without the control thread and the
+shard's periodic work, which grow with the time taken. Two costs that exist only under Valgrind are
+left out too: the SHA-256 of a key, which it forces into software, and reading the clock, which it
+turns into a system call. Disk work and peer messages are counted without Valgrind, under which a
+node is so slow that admission control may split a pipeline. The rows of one node with one shard
+show the peer messages of three such nodes, if the binary reports them.
 With --profiles, Callgrind's files are kept for callgrind_annotate.
 """
 
@@ -24,16 +26,17 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from harness import Connection, ErrorReply, Node, form, running, temporary_nodes, wait_for
+from harness import Connection, ErrorReply, Node, form, temporary_nodes, wait_for
 
 VALUE = "v" * 100
 LIMITER = (
@@ -64,7 +67,8 @@ ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
 PERIODIC = ("*Features::on_tick", "*::control::run")
-TIMEOUT_SECONDS = 120
+PARTITIONS = 1024
+TIMEOUT_SECONDS = 300
 # The nodes of a new cluster read before each write until they trust their clocks.
 CLOCK_SETTLING_SECONDS = 4
 ATTEMPTS = 3
@@ -76,11 +80,47 @@ MARGINS = {
     "allocations": (1.15, 1.0),
     "system calls": (2.0, 2.0),
     "fsyncs": (1.5, 0.07),
+    "records": (1.1, 0.2),
     "log bytes": (1.2, 20.0),
     "peer messages": (1.25, 0.5),
 }
 # The counts of one request, by name.
 Row = dict[str, float]
+# The names in INFO of the counts of disk work.
+DISK_COUNTERS = {"fsyncs": "syncs", "records": "records", "log bytes": "appended_bytes"}
+
+
+class Setup(NamedTuple):
+    # What follows the command in the name of a row.
+    suffix: str
+    nodes: int
+    shards: int
+    pipeline: int
+    commands: tuple[str, ...]
+
+
+SETUPS = {
+    "one-node": Setup("", 1, 1, 16, tuple(COMMANDS)),
+    "two-shards": Setup(", two shards", 1, 2, 16, ("SET", "GET")),
+    "three-nodes": Setup(", three nodes", 3, 1, 50, ("SET", "DEL", "INCR", "HSET")),
+}
+
+
+class Load(NamedTuple):
+    """A command that is sent once for each of so many keys."""
+
+    command: str
+    keys: int
+    pipeline: int
+
+    def send(self, connection: Connection) -> None:
+        words = COMMANDS[self.command]
+        for first in range(0, self.keys, self.pipeline):
+            numbers = range(first, min(first + self.pipeline, self.keys))
+            connection.pipeline([[word.format(it) for word in words] for it in numbers])
+
+    def prepare(self, connection: Connection) -> None:
+        self._replace(command=CREATORS.get(self.command, self.command)).send(connection)
 
 
 class Counts(NamedTuple):
@@ -89,44 +129,46 @@ class Counts(NamedTuple):
     system_calls: int
 
 
-def send(connection: Connection, command: str, keys: int, pipeline: int) -> None:
-    """Sends the command once for each key."""
-    for first in range(0, keys, pipeline):
-        numbers = range(first, min(first + pipeline, keys))
-        connection.pipeline([[word.format(it) for word in COMMANDS[command]] for it in numbers])
-
-
-def disk_work(connection: Connection) -> list[int]:
-    """The fsyncs and the bytes of the log so far."""
-    info = str(connection.call("INFO", "storage"))
-    return [int(re.findall(rf"storage_{it}:(\d+)", info)[0]) for it in ("syncs", "appended_bytes")]
-
-
-def serves_each_command(node: Node) -> bool:
-    """Valgrind translates code on its first use, which can outlast the timeout of a request."""
+def are_served(node: Node, loads: list[Load]) -> bool:
     with suppress(ErrorReply), node.connect() as connection:
-        for command in COMMANDS:
-            send(connection, command, 1, 1)
+        for load in loads:
+            load.send(connection)
         return True
     return False
 
 
 @contextmanager
-def running_node(binary: str, directory: Path) -> Iterator[Node]:
-    """Yields a node under Callgrind."""
+def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[list[Node]]:
+    flags = ("--shards", setup.shards, "--partitions", PARTITIONS)
+    # Not every release serves HTTP, which only the count of messages needs.
+    is_plain = setup.nodes == 1 or bool(prefix)
+    with temporary_nodes(
+        setup.nodes, *flags, binary=binary, prefix=prefix, is_plain=is_plain
+    ) as nodes:
+        form(nodes, TIMEOUT_SECONDS)
+        if setup.nodes > 1:
+            time.sleep(CLOCK_SETTLING_SECONDS)
+            # The first write through a log elects its leader.
+            elections = [Load("INCR", 5 * PARTITIONS, setup.pipeline)]
+            wait_for("the leaders", lambda: are_served(nodes[0], elections), TIMEOUT_SECONDS)
+        yield nodes
+
+
+@contextmanager
+def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[list[Node]]:
     callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
-    callgrind += ["--quiet", f"--callgrind-out-file={directory}/profile"]
+    callgrind += ["--quiet", f"--callgrind-out-file={directory}/%p"]
     callgrind += [*(f"--toggle-collect={it}" for it in PERIODIC), "--collect-atstart=yes"]
-    node = Node(directory, "n1", ["--shards", 1], binary=binary, prefix=callgrind, is_plain=True)
-    with running([node]):
-        node.start()
-        node.wait_ready(TIMEOUT_SECONDS)
-        wait_for("the first replies", lambda: serves_each_command(node), TIMEOUT_SECONDS)
-        yield node
+    with cluster(binary, setup, callgrind) as nodes:
+        # Valgrind translates code on its first use, which can outlast the timeout of a request.
+        firsts = [Load(command, setup.pipeline, 1) for command in setup.commands]
+        wait_for("the first replies", lambda: are_served(nodes[0], firsts), TIMEOUT_SECONDS)
+        yield nodes
 
 
-def control(pid: int, action: str) -> None:
-    subprocess.run(["callgrind_control", action, str(pid)], check=True, capture_output=True)
+def control(nodes: list[Node], action: str) -> None:
+    pids = [str(node.process.pid) for node in nodes]
+    subprocess.run(["callgrind_control", action, *pids], check=True, capture_output=True)
 
 
 def read_profile(path: Path) -> Counts:
@@ -151,45 +193,54 @@ def read_profile(path: Path) -> Counts:
     return Counts(instructions, allocations, system_calls)
 
 
-def count_on_one_node(
-    binary: str, command: str, options: argparse.Namespace, node: Node, directory: Path
-) -> Row:
+def count_instructions(nodes: list[Node], directory: Path, kept: str | None, load: Load) -> Row:
+    """If `kept` is given, the profiles are copied to paths that begin with it."""
+    with nodes[0].connect() as connection:
+        load.prepare(connection)
+        control(nodes, "--zero")
+        load.send(connection)
+        control(nodes, "--dump")
+    counts = []
+    for node in nodes:
+        (profile,) = directory.glob(f"{node.process.pid}.*")
+        counts.append(read_profile(profile))
+        if kept:
+            shutil.copy(profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1))
+        profile.unlink()
+    return {name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))}
+
+
+def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
     with node.connect() as connection:
-        send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
-        control(node.process.pid, "--zero")
-        send(connection, command, options.keys, options.pipeline)
-        control(node.process.pid, "--dump")
-    (profile,) = directory.glob("profile.*")
-    counts = read_profile(profile)
-    if options.profiles:
-        shutil.copy(profile, options.profiles / f"{Path(binary).name}-{command}")
-    profile.unlink()
-    return {name: count / options.keys for name, count in zip(MARGINS, counts, strict=False)}
+        load.prepare(connection)
+        before = totals()
+        load.send(connection)
+        return {name: (total - before[name]) / load.keys for name, total in totals().items()}
 
 
-def count_disk_work(node: Node, command: str, options: argparse.Namespace) -> Row:
-    with node.connect() as connection:
-        send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
-        before = disk_work(connection)
-        send(connection, command, options.keys, options.pipeline)
-        counts = zip(("fsyncs", "log bytes"), before, disk_work(connection), strict=True)
-    return {name: (last - first) / options.keys for name, first, last in counts}
+def count_disk_work(nodes: list[Node], load: Load) -> Row:
+    def totals() -> Row:
+        info = ""
+        for node in nodes:
+            with node.connect() as connection:
+                info += str(connection.call("INFO", "storage"))
+        return {
+            name: sum(map(int, re.findall(rf"storage_{counter}:(\d+)", info)))
+            for name, counter in DISK_COUNTERS.items()
+        }
+
+    return count_growth(nodes[0], load, totals)
 
 
-def count_messages(nodes: list[Node], command: str, options: argparse.Namespace) -> Row:
-    def sent() -> float:
-        return sum(node.metrics().get("peerage_peer_messages_total", 0) for node in nodes)
-
-    def through(node: Node) -> float:
-        with node.connect() as connection:
-            send(connection, CREATORS.get(command, command), options.keys, options.pipeline)
-            before = sent()
-            send(connection, command, options.keys, options.pipeline)
-        return (sent() - before) / options.keys
+def count_messages(nodes: list[Node], load: Load) -> Row:
+    def totals() -> Row:
+        sent = sum(node.metrics().get("peerage_peer_messages_total", 0) for node in nodes)
+        return {"peer messages": sent} if sent else {}
 
     # A command on one key is counted at that key's leader, which can be any node.
-    least = min(map(through, nodes if command in ON_ONE_KEY else nodes[:1]))
-    return {"peer messages": least} if sent() else {}
+    entries = nodes if load.command in ON_ONE_KEY else nodes[:1]
+    rows = [count_growth(node, load, totals) for node in entries]
+    return min(rows, key=lambda row: row.get("peer messages", 0))
 
 
 def excesses(row: Row, budget: Row) -> list[str]:
@@ -211,24 +262,37 @@ def repeated(count: Callable[[], Row], budget: Row) -> Row:
     return count()
 
 
-def measure(binary: str, options: argparse.Namespace, budgets: dict[str, Row]) -> dict[str, Row]:
-    rows: dict[str, Row] = {command: {} for command in options.only or COMMANDS}
-    with tempfile.TemporaryDirectory() as name, running_node(binary, Path(name)) as node:
-        for command, row in rows.items():
-            count = partial(count_on_one_node, binary, command, options, node, Path(name))
-            row.update(repeated(count, budgets.get(command, {})))
-    with temporary_nodes(1, "--shards", 1, binary=binary) as nodes:
-        form(nodes)
-        for command, row in rows.items():
-            count = partial(count_disk_work, nodes[0], command, options)
-            row.update(repeated(count, budgets.get(command, {})))
-    with temporary_nodes(3, "--shards", 1, "--partitions", 64, binary=binary) as nodes:
-        form(nodes)
-        time.sleep(CLOCK_SETTLING_SECONDS)
-        for command, row in rows.items():
-            count = partial(count_messages, nodes, command, options)
-            row.update(repeated(count, budgets.get(command, {})))
-    return {command: {it: round(row[it], 2) for it in row} for command, row in rows.items()}
+def measure(
+    binary: str, name: str, options: argparse.Namespace, budgets: dict[str, Row]
+) -> dict[str, Row]:
+    """The rows of the setup with this name."""
+    setup = SETUPS[name]
+    loads = {
+        command + setup.suffix: Load(command, options.keys, options.pipeline or setup.pipeline)
+        for command in setup.commands
+        if command in (options.only or COMMANDS)
+    }
+    rows: dict[str, Row] = {title: {} for title in loads}
+
+    def add(count: Callable[[Load], Row]) -> None:
+        for title, load in loads.items():
+            row = repeated(partial(count, load), budgets.get(title, {}))
+            rows[title] |= {it: round(row[it], 2) for it in row}
+
+    if not loads:
+        return rows
+    stem = Path(binary).name + f"-{name}" * bool(setup.suffix)
+    kept = options.profiles and str(options.profiles / stem)
+    with tempfile.TemporaryDirectory() as path, profiled_cluster(binary, setup, Path(path)) as nodes:
+        add(partial(count_instructions, nodes, Path(path), kept))
+    with cluster(binary, setup) as nodes:
+        add(partial(count_disk_work, nodes))
+        if setup.nodes > 1:
+            add(partial(count_messages, nodes))
+    if not setup.suffix:
+        with cluster(binary, setup._replace(nodes=3)) as nodes:
+            add(partial(count_messages, nodes))
+    return rows
 
 
 def main() -> None:
@@ -237,7 +301,8 @@ def main() -> None:
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
     parser.add_argument("--keys", type=int, default=2400, help="requests per measurement")
-    parser.add_argument("--pipeline", type=int, default=16, help="requests sent at once")
+    parser.add_argument("--pipeline", type=int, help="requests sent at once; 16 or 50 by default")
+    parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated")
     parser.add_argument("--only", action="append", choices=COMMANDS, help="may be repeated")
     parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
@@ -248,15 +313,16 @@ def main() -> None:
     budgets, failures = json.loads(BUDGETS.read_text()), []
     print("| binary | command |", " | ".join(MARGINS), "|")
     print("| --- " * (2 + len(MARGINS)) + "|")
-    for binary in options.binaries:
-        rows = measure(binary, options, budgets if options.check else {})
+    for binary, setup in product(options.binaries, options.setup or SETUPS):
+        rows = measure(binary, setup, options, budgets if options.check else {})
         for command, row in rows.items():
             counts = (f"{row[it]:,.6g}" if it in row else "" for it in MARGINS)
             print(f"| {binary} | {command} |", " | ".join(counts), "|", flush=True)
             if options.check:
                 failures += [f"{command} takes {it}" for it in excesses(row, budgets[command])]
         if options.record:
-            BUDGETS.write_text(json.dumps(budgets | rows, indent=2) + "\n")
+            budgets |= rows
+            BUDGETS.write_text(json.dumps(budgets, indent=2) + "\n")
     sys.exit("\n".join(failures) or None)
 
 

@@ -169,14 +169,14 @@ def wait_healthy(node: Node, **options: Any) -> None:
     wait_for(f"{node.name} to see a healthy cluster", is_healthy)
 
 
-def form(nodes: list[Node]) -> None:
+def form(nodes: list[Node], seconds: float = PATIENCE) -> None:
     """Starts the nodes as a new cluster, and waits until each is ready."""
     for node, following in zip(nodes, nodes[1:] + nodes[:1]):
         if len(nodes) > 1:
             node.seed(following)
         node.start()
     for node in nodes:
-        node.wait_ready()
+        node.wait_ready(seconds)
         node.wait_log("ready: member")
 
 
