@@ -24,13 +24,13 @@ import re
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import product
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
@@ -66,7 +66,7 @@ ON_ONE_KEY = ("LPUSH", "ZADD", "ZRANGE")
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
-PERIODIC = ("*Features::on_tick", "*::control::run")
+PERIODIC = ("*Features::on_tick", "*Control::step", "*::compare_digests")
 PARTITIONS = 1024
 TIMEOUT_SECONDS = 300
 # The nodes of a new cluster read before each write until they trust their clocks.
@@ -166,9 +166,13 @@ def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[lis
         yield nodes
 
 
-def control(nodes: list[Node], action: str) -> None:
+def dump(nodes: list[Node], directory: Path) -> list[Path]:
+    """Each node's profile since the last dump."""
+    for profile in directory.iterdir():
+        profile.unlink()
     pids = [str(node.process.pid) for node in nodes]
-    subprocess.run(["callgrind_control", action, *pids], check=True, capture_output=True)
+    subprocess.run(["callgrind_control", "--dump", *pids], check=True, capture_output=True)
+    return [next(directory.glob(f"{pid}.*")) for pid in pids]
 
 
 def read_profile(path: Path) -> Counts:
@@ -197,16 +201,14 @@ def count_instructions(nodes: list[Node], directory: Path, kept: str | None, loa
     """If `kept` is given, the profiles are copied to paths that begin with it."""
     with nodes[0].connect() as connection:
         load.prepare(connection)
-        control(nodes, "--zero")
+        # A dump resets every count, while --zero leaves some system calls.
+        dump(nodes, directory)
         load.send(connection)
-        control(nodes, "--dump")
-    counts = []
-    for node in nodes:
-        (profile,) = directory.glob(f"{node.process.pid}.*")
-        counts.append(read_profile(profile))
-        if kept:
+        profiles = dump(nodes, directory)
+    counts = map(read_profile, profiles)
+    if kept:
+        for node, profile in zip(nodes, profiles):
             shutil.copy(profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1))
-        profile.unlink()
     return {name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))}
 
 
@@ -283,7 +285,7 @@ def measure(
         return rows
     stem = Path(binary).name + f"-{name}" * bool(setup.suffix)
     kept = options.profiles and str(options.profiles / stem)
-    with tempfile.TemporaryDirectory() as path, profiled_cluster(binary, setup, Path(path)) as nodes:
+    with TemporaryDirectory() as path, profiled_cluster(binary, setup, Path(path)) as nodes:
         add(partial(count_instructions, nodes, Path(path), kept))
     with cluster(binary, setup) as nodes:
         add(partial(count_disk_work, nodes))
