@@ -223,3 +223,25 @@ fn two_numbers_replace_a_level_that_counts_by_site() {
         assert_eq!(request.level, level);
     }
 }
+
+/// The reply of the first leader is lost, and the second cannot ask the log.
+#[test]
+fn a_delete_that_the_log_has_applied_does_not_report_an_absent_key_after_a_failover() {
+    let (mut world, key) = (world(2, 4, 1), Key::plain("k"));
+    let replicas = world.place(&key).1;
+    let via = (0..4).find(|node| !replicas.contains(node)).unwrap();
+    assert!(world.call(via, increment(&key)).has_written());
+    world.run_until(world.now.mono.plus_ms(4_000));
+    let ticket = world.ask(via, 0, local(delete(&key)));
+    isolate(&mut world, &[via]);
+    world.run_until(world.now.mono.plus_ms(20));
+    assert!(holders(&mut world, &key, "1").is_empty());
+    world.cut.clear();
+    isolate(&mut world, &[0, 1, 2, 3]);
+    world.publish();
+    world.run_until(world.now.mono.plus_ms(10_000));
+    let reply = &world.replies[&ticket];
+    assert!(matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. })), "{reply:?}");
+    let reply = world.call(via, local(delete(&key)));
+    assert!(matches!(&reply, Reply::Written(it) if !it.existed), "{reply:?}");
+}

@@ -8,7 +8,7 @@
 
 use super::{convergent, may_succeed_elsewhere};
 use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
-use crate::causality::NodeId;
+use crate::causality::{ActorExt, NodeId};
 use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -130,8 +130,7 @@ impl ForwardOp {
                 self.leaders.record(by, CallState::Answered(reply));
                 if self.leaders.is_waiting() { Some(self) } else { self.ask_next(cx) }
             }
-            // This leader changed nothing, but an earlier one may have.
-            Reply::Unchanged { .. } | Reply::Evaluated { written: None, .. } => {
+            _ if self.may_follow_another_attempt(cx.view, &reply) => {
                 self.leaders.retain_candidates(|_| false);
                 self.leaders.record(by, CallState::Answered(reply));
                 if self.leaders.is_waiting() { Some(self) } else { self.give_up(cx) }
@@ -139,6 +138,19 @@ impl ForwardOp {
             // The leader sent this reply only after its puts were durable.
             _ => cx.finish(self.origin, reply),
         }
+    }
+
+    /// Whether a leader has found nothing to change, perhaps because another one had changed it.
+    /// Replicas recognise a plain attempt of a delete, but not one that went through the log
+    /// (`local_delete.rs`).
+    fn may_follow_another_attempt(&self, view: &ShardView, reply: &Reply) -> bool {
+        if let (Op::Delete { key, .. }, Reply::Written(written)) = (&self.request.op, reply) {
+            return !written.existed
+                && !written.dot.actor.is_log()
+                && Demand::of_write(&self.request).is_local()
+                && view.orders_writes(key);
+        }
+        matches!(reply, Reply::Unchanged { .. } | Reply::Evaluated { written: None, .. })
     }
 
     /// Adds the replicas that a ring change has brought to those that may be asked to lead.
