@@ -1,4 +1,4 @@
-//! Renewals: how a change of expiry avoids reviving a value that another site has removed.
+//! Renewals: how a change of expiry avoids reviving a value that was removed elsewhere.
 //!
 //! An EXPIRE writes the value again under a new dot, which a concurrent delete has not seen.
 //! So the copy names its *origin*, the dot under which the value was first written. An object that
@@ -7,6 +7,8 @@
 //! so the renewal of any of them counts.
 //!
 //! A purge looks like such a removal, so it waits for the other sites (`partition/stability.rs`).
+//! It does not wait for every replica, or one dead node would keep all expired values in memory.
+//! So an extension that a purge may miss names no origin, and outlives a concurrent delete.
 
 use super::{Actor, Dot, Entry, Object};
 use crate::planted::{ExtraBug, planted};

@@ -3,13 +3,13 @@
 //! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
 //! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
 //! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
-//! value. With sites it also names its origin, so that it revives nothing (`causality/renewal.rs`).
+//! value. Where it can, it names its origin, so that it revives nothing (`causality/renewal.rs`).
 //!
 //! Unlike through the consensus log:
 //!
 //! * Of two `EXPIRE ... NX` at one leader, one succeeds. At two leaders, both may.
 //! * The value keeps its timestamp. A concurrent write through another leader wins; a concurrent
-//!   delete through another leader may leave the value alive until its new expiry.
+//!   delete through another leader may not remove a value whose life this extends.
 //! * At level `one` the leader reads no other replica, and may renew a value that they have
 //!   replaced.
 //! * The winner gets the new expiry. Other siblings stay unchanged if the bucket has the view
@@ -24,7 +24,7 @@ use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Late;
 use crate::shard::replica::{Seen, Write};
-use crate::shard::view::Quorum;
+use crate::shard::view::{Quorum, ShardView};
 
 /// Changes the expiry of the key's live winner, if the condition allows it.
 pub(super) fn set_expiry(
@@ -52,8 +52,7 @@ pub(super) fn set_expiry(
         write.value = Some(renewed.payload.clone());
         (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-        let quorum = Quorum::new(cx.view, goal.consistency, &goal.place.replica_set);
-        if cx.view.has_renewals() && (goal.consistency.is_by_site() || quorum.is_majority()) {
+        if names_origin(cx.view, &goal, (renewed.expiry_ms, expiry_ms)) {
             write.origin = stored.origin_for(renewed);
         }
         let is_deletion = (1..=unix_ms).contains(&expiry_ms);
@@ -65,4 +64,13 @@ pub(super) fn set_expiry(
         }
     }
     super::apply(cx, goal, write, stored, stored_at);
+}
+
+/// Whether a change between these expiry times names its origin. A purge of the origin then removes
+/// it too, so either it must have expired by then, or the purge must wait for it.
+fn names_origin(view: &ShardView, goal: &Goal, (old_ms, new_ms): (u64, u64)) -> bool {
+    let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
+    let expires_first = old_ms == 0 || (1..=old_ms).contains(&new_ms);
+    let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();
+    replicas.len() > 1 && expires_first && view.has_level_5() || view.has_renewals() && is_awaited()
 }

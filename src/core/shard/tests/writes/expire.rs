@@ -280,7 +280,7 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
         let key = Key::plain("k");
         let one = |request: Request| Request { level: Consistency::One, ..request };
         world.call(0, one(put(&key, "v", WriteContext::Known)));
-        changed(world.call(0, one(expire(&key, DAY, ALWAYS))));
+        changed(world.call(0, one(expire(&key, Expiry::After(60_000), ALWAYS))));
         settle(&mut world);
         world.cut.extend([(0, 1), (0, 2)]);
         world.publish();
@@ -294,6 +294,41 @@ fn a_persisted_value_is_not_hidden_by_its_earlier_expiry() {
         assert_eq!(world.table(2, &key).holds(&key).entries.len(), 2);
         let left = siblings(world.call(2, Request { level: Consistency::All, ..get(&key) }));
         assert_eq!((left.len(), left[0].expiry_ms), (1, 0));
+    }
+}
+
+/// Node 0 changes the TTL of a key from `old` to `new` while it is cut off for three minutes.
+/// Returns how many nodes have the key afterwards.
+fn holders_after_expire_at_one(old: Expiry, new: Expiry, is_deleted: bool) -> usize {
+    let (mut world, key) = (World::new(1, 3, 1, 3, 1, CALM), Key::plain("k"));
+    let (value, context) = (Bytes::from("v"), WriteContext::Known);
+    changed(world.call(0, Request::new(Op::Put { key: key.clone(), value, context, expiry: old })));
+    settle(&mut world);
+    world.cut.extend([(0, 1), (0, 2)]);
+    world.publish();
+    if is_deleted {
+        assert!(changed(world.call(1, delete(&key))).existed);
+    }
+    changed(world.call(0, Request { level: Consistency::One, ..expire(&key, new, ALWAYS) }));
+    world.run_until(world.now.mono.plus_ms(180_000));
+    world.cut.clear();
+    world.publish();
+    world.run_until(world.now.mono.plus_ms(30_000));
+    (0..3).filter(|&node| world.table(node, &key).holds(&key).winner().is_some()).count()
+}
+
+#[test]
+fn an_expire_at_one_that_sets_or_shortens_a_ttl_undoes_no_delete() {
+    for old in [Expiry::Never, DAY] {
+        assert_eq!(holders_after_expire_at_one(old, HOUR, true), 0, "{old:?}");
+        assert_eq!(holders_after_expire_at_one(old, HOUR, false), 3, "{old:?}");
+    }
+}
+
+#[test]
+fn an_extension_at_one_outlives_the_purge_of_the_old_value() {
+    for new in [Expiry::Never, HOUR] {
+        assert_eq!(holders_after_expire_at_one(Expiry::After(5_000), new, false), 3, "{new:?}");
     }
 }
 
