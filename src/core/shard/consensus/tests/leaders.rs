@@ -211,3 +211,32 @@ fn results_that_a_fast_clock_dropped_do_not_block_new_ids_once_a_majority_confir
     assert_eq!(count(&call_with_new_id(&mut world)), 7, "the correction is in the log");
     assert!(is_unknown(world.call(1, early)));
 }
+
+/// Node 1 is full, so anti-entropy cannot bring it the value that its own vote holds.
+#[test]
+fn a_full_replica_applies_its_vote_when_the_entry_is_proposed_without_values() {
+    let mut world = upgraded_world(1);
+    let read = || Request::new(Op::Conditional(Box::new(Command::Get { key: counter() })));
+    world.cut.insert((0, 2));
+    world.ask(0, 0, increment());
+    while !world.nodes[1].units[0].shard.is_in_doubt(PartitionId(0), counter().token) {
+        assert!(world.step_once());
+    }
+    world.cut = [(0, 1), (1, 2)].into();
+    world.publish();
+    pass(&mut world, 60_000);
+    world.crash(0);
+    world.restart(0);
+    assert!(matches!(world.call(0, read()), Reply::Read(_)));
+    assert_eq!([0, 1].map(|node| value(&mut world, node).unwrap()), ["2", "1"]);
+
+    world.table(1, &counter()).full = true;
+    world.loses_syncs = true;
+    world.crash(2);
+    world.crash(0);
+    world.cut.clear();
+    world.restart(0);
+    let reply = world.call(0, read());
+    assert!(matches!(reply, Reply::Read(_)), "{reply:?}");
+    assert_eq!(value(&mut world, 1).as_deref(), Some("2"));
+}
