@@ -297,6 +297,10 @@ bugs! {
     DeleteIgnoresOpenVote = "delete-ignores-open-vote",
     /// The same, but only if the entry of that write has not reached the delete's site. X3.
     DeleteKnowsOnlyVotes = "delete-knows-only-votes",
+    /// A delete of an absent key is a read, although too few replicas know that it is absent. T2.
+    AbsentDeleteNeverWritten = "absent-delete-never-written",
+    /// A replica votes for an abridged entry whose value it could not restore. C1.
+    VoteWithoutValue = "vote-without-value",
     /// A leader replies on the vote of one other replica, before its own is durable. K1.
     ReplyBeforeLeaderVotes = "reply-before-leader-votes",
     /// A value from the log reappears when the plain write that hid it expires. K1.

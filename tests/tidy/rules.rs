@@ -222,7 +222,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("clap", &["cli", "config"]),
     ("clap_complete", &["cli"]),
     ("comfy-table", &["cli"]),
-    ("crc32c", &["api", "causality", "store", "wire"]),
+    ("crc32c", &["api", "causality", "shard", "store", "wire"]),
     ("hdrhistogram", &["load", "cli"]),
     ("indicatif", &["cli"]),
     ("itoa", &["wire"]),

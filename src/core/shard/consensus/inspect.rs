@@ -58,7 +58,11 @@ impl ShownRound {
     /// Those in a message that read or write a key with this prefix.
     pub fn all_in(message: &Message, prefix: &[u8]) -> Vec<Self> {
         let Message::Consensus(envelope) = message.unfenced().1 else { return Vec::new() };
-        let (Body::Append(append) | Body::Offer(append, _)) = &envelope.body else {
+        let append = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
+            append
+        } else if let Body::Abridged(abridged) = &envelope.body {
+            &abridged.append
+        } else {
             return Vec::new();
         };
         let shown = |id, has_entry| Self { partition: envelope.partition, id, has_entry };

@@ -12,6 +12,7 @@
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
 //! | `log/` | what every replica does: voting, following and failover |
 //! | `basis` | checking what a write in one round has read |
+//! | `absent`, `unchanged/` | deletes that need no entry; values that need not be sent |
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
@@ -59,6 +60,7 @@
 //!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
 
+mod absent;
 mod basis;
 mod client;
 mod collector;
@@ -77,6 +79,7 @@ mod snapshots;
 mod stalls;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 mod undo;
 
 use std::collections::btree_map::Entry;
@@ -198,7 +201,7 @@ impl Consensus {
         cx: &mut Context<'_>,
         forwards: &mut Forwards,
         from: NodeId,
-        envelope: Box<Envelope>,
+        mut envelope: Box<Envelope>,
     ) {
         let partition = envelope.partition;
         if let Body::Done { call, result } = envelope.body {
@@ -209,12 +212,13 @@ impl Consensus {
             return send_to_log(cx, from, Envelope { partition, body });
         }
         let is_replica = log_quorums(cx, partition).is_some();
-        if let Body::Submit { call, .. } = envelope.body {
+        if let Body::Submit { call, ref mut job, .. } = envelope.body {
             if Some(from) != cx.view.me() && !forwards.is_news(from, call) {
                 return;
             }
-            if !is_replica {
-                let body = Body::Done { call, result: Done::Elsewhere(None) };
+            if !is_replica || job.task.lacks_source() {
+                let result = if is_replica { Done::NeedsSource } else { Done::Elsewhere(None) };
+                let body = Body::Done { call, result };
                 return send_to_log(cx, from, Envelope { partition, body });
             }
         }

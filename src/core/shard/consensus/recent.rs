@@ -16,6 +16,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 
 use super::results::created_ms;
+use super::unchanged::replies::with_values;
 use crate::api::RequestId;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
@@ -66,17 +67,17 @@ impl RecentResults {
             return;
         }
         let carrier = entry.items.last().filter(|item| item.dots.is_empty());
-        let payload = carrier.and_then(|item| Some(&item.object.entries.first()?.payload));
+        let payload =
+            carrier.and_then(|item| with_values(item.object.entries.first()?, &entry.items));
         if parent.is_none() || parent != self.last || entry.items.is_empty() {
-            let earlier = payload.and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
+            let earlier = payload.as_ref().and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
             let missed_ms = earlier.map_or(window.newest_ms, |(earlier_ms, _)| earlier_ms);
             self.forgotten_ms = self.forgotten_ms.max(missed_ms);
         }
         self.last = Some(id);
         if let Some(payload) = payload {
             self.bytes += OVERHEAD_BYTES + payload.len();
-            // A copy, so that the buffer of a large entry is not kept alive.
-            let (payload, expiry) = (Bytes::copy_from_slice(payload), now.plus_ms(LOG_RECENT_MS));
+            let expiry = now.plus_ms(LOG_RECENT_MS);
             self.entries.push_back(CachedReplies { payload, newest_ms: window.newest_ms, expiry });
         }
     }

@@ -224,7 +224,8 @@ impl Features {
                 self.locks.on_apply(cx, from, call, batch, parts);
             }
             Message::Release { batch, .. } => self.locks.on_release(cx, from, batch),
-            Message::Consensus(envelope) => {
+            Message::Consensus(mut envelope) => {
+                self.redis.attach_scripts(&mut envelope);
                 self.consensus.on_message(cx, &mut self.forwards, from, envelope);
             }
             Message::Page { .. } => self.pages.begin(cx, from, message, false),

@@ -130,6 +130,30 @@ pub(crate) enum Body {
     Survivor(Box<Survivor>),
     /// The leader of this ballot runs a large script, and may be silent for seconds.
     Busy(Ballot),
+    /// An `Append` or an `Offer` without the values that the receiver should have. From here on,
+    /// feature level 5 is needed.
+    Abridged(Box<Abridged>),
+    /// The receiver of an `Abridged` lacks one of those values.
+    NeedsValues,
+}
+
+/// A broadcast whose entry lacks some payloads (see `consensus/unchanged/`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Abridged {
+    pub(crate) append: Append,
+    /// Set if it is an offer.
+    pub(crate) basis: Option<Arc<Basis>>,
+    pub(crate) omitted: Vec<OmittedValue>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OmittedValue {
+    /// Its position among the items of the entry, and among the siblings of that item.
+    pub(crate) item: usize,
+    pub(crate) sibling: usize,
+    /// The version of the same key that has the payload, and the payload's CRC-32C.
+    pub(crate) source: Dot,
+    pub(crate) checksum: u32,
 }
 
 /// A request as the leader sees it.
@@ -199,6 +223,9 @@ pub(crate) enum Done {
     Unknown,
     /// It is a large script, and its answer follows later. Sent from feature level 4 on.
     Prolonged,
+    /// This attempt was not applied, because the receiver lacks one of its scripts (`scripts.rs`).
+    /// Sent from feature level 5 on.
+    NeedsSource,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -305,6 +332,8 @@ pub impl Envelope {
             Body::Wake => "log wake-up",
             Body::Survivor(_) => "log survivor",
             Body::Busy(_) => "log busy",
+            Body::Abridged(_) => "log abridged entry",
+            Body::NeedsValues => "log value request",
         }
     }
 }

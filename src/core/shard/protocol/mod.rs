@@ -12,6 +12,7 @@ mod io;
 pub mod message;
 pub(crate) mod relay;
 pub(crate) mod ring;
+mod scripts;
 pub(crate) mod search;
 pub(crate) mod stamp;
 

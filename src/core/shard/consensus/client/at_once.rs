@@ -7,7 +7,7 @@ use crate::shard::calls::Context;
 use crate::shard::calls::log_requests::Continuation;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::{AtOnce, Caller, Waiter};
-use crate::shard::consensus::{Consensus, log_quorums};
+use crate::shard::consensus::{Consensus, absent, log_quorums};
 use crate::shard::protocol::consensus::{Job, Task};
 use crate::shard::protocol::{Late, Origin};
 use crate::shard::replication::AntiEntropy;
@@ -41,13 +41,15 @@ impl Consensus {
                 Some((origin, self.run_at_once(cx, anti_entropy, &mut submission)?))
             }) {
                 None | Some((_, AtOnce::Declined)) => submission.attempt(cx, &mut self.client),
-                Some((origin, AtOnce::Answered(reply))) => {
+                Some((origin, AtOnce::Answered(mut reply))) => {
                     let owned = cx.partitions.owned(submission.partition).expect("it has run here");
                     let late = if reply.has_written() {
                         Late::Unknown(RequestId(0))
                     } else {
                         Late::TimedOut
                     };
+                    let task = &submission.job.task;
+                    absent::complete_reply(&mut reply, task, cx.view, submission.partition);
                     cx.answer_by(origin, owned.newest(), reply, submission.deadline, late);
                 }
                 Some((_, AtOnce::Proposed)) => {

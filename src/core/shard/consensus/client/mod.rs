@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
+use super::absent;
 use super::collector::Collector;
 use super::log::REQUEST_ROUND_TRIPS;
 use super::nudges::Nudges;
@@ -69,6 +70,8 @@ struct Submission {
     is_uncertain: bool,
     /// Whether it may outlast the results that replicas keep for retries.
     is_prolonged: bool,
+    /// Whether a replica has asked for the sources of its scripts.
+    sends_sources: bool,
     /// The first attempt that was sent while an earlier one may have been applied.
     first_retry: Option<u16>,
     /// Replicas that were silent or could not lead.
@@ -155,6 +158,7 @@ impl Submission {
             open: Vec::new(),
             is_uncertain: false,
             is_prolonged: false,
+            sends_sources: false,
             first_retry: None,
             avoid: Vec::new(),
             referrer: None,
@@ -208,7 +212,7 @@ impl Submission {
             call: cx.operations.call(self.id, self.attempts.into()),
             left_ms: left_ms.saturating_sub(margin_ms),
             avoid: self.avoid.iter().copied().chain(self.referrer).collect(),
-            job: Job { is_retry: self.job.is_retry || self.may_be_applied(), ..self.job.clone() },
+            job: self.job_for(cx.view, node),
         };
         super::send_to_log(cx, node, Envelope { partition: self.partition, body });
         self.open.push((self.attempts, node, now));
@@ -219,6 +223,16 @@ impl Submission {
         let is_local = quorums.is_single() && cx.view.is_me(node);
         let again = (self.is_repeatable() && !is_local).then(|| now.plus_ms(retry_ms << doublings));
         self.wait_until(client, again);
+    }
+
+    /// The job as the next attempt sends it to a node.
+    fn job_for(&self, view: &ShardView, node: NodeId) -> Job {
+        let is_retry = self.job.is_retry || self.may_be_applied();
+        let mut job = Job { is_retry, ..self.job.clone() };
+        if job.task.has_script() && !self.sends_sources && !view.is_me(node) && view.has_level_5() {
+            job.task.omit_sources();
+        }
+        job
     }
 
     /// Whether the reply to an attempt holds for all attempts. The leader does not keep the result
@@ -278,6 +292,7 @@ impl Submission {
                 if self.job.task.command().is_some_and(legacy::has_result) {
                     legacy::decode_result(&mut reply);
                 }
+                absent::complete_reply(&mut reply, &self.job.task, cx.view, self.partition);
                 client.set_leader(self.partition, asked.1);
                 client.stalls.on_reply(self.partition);
                 routing::finish(self.continuation, cx, client, &self.job, *reply);
@@ -294,6 +309,14 @@ impl Submission {
                 self.on_referral(cx, client, asked.1, leader);
             }
             Done::Elsewhere(_) => client.wait(self),
+            Done::NeedsSource => {
+                self.sends_sources = true;
+                if is_latest || self.open.is_empty() {
+                    self.attempt_in_time(cx, client);
+                } else {
+                    client.wait(self);
+                }
+            }
         }
     }
 

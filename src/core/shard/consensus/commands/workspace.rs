@@ -50,6 +50,8 @@ pub(crate) struct Room {
     pub(crate) refusal: Option<Fault>,
     /// The most bytes of values and pages, if a disk is nearly full.
     pub(crate) bytes_max: Option<usize>,
+    /// Whether any replica is full or nearly so.
+    pub(crate) is_short: bool,
 }
 
 #[derive(Debug, Default)]

@@ -128,6 +128,10 @@ impl Leader {
         self.proposer.on_survivor(from, survivor);
     }
 
+    pub(super) fn on_needs_values(&mut self, from: NodeId, now: Mono) {
+        self.proposer.send_whole_entries(from, now);
+    }
+
     pub(super) fn on_verdict(&mut self, ballot: Ballot, serial: u64, agrees: bool) {
         if let RoundState::Offered(offer) = &mut self.round
             && ballot == self.proposer.term.ballot

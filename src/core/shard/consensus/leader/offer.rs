@@ -20,6 +20,7 @@ use crate::causality::NodeId;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::recent;
+use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, VoterStatus,
 };
@@ -69,6 +70,16 @@ impl Offer {
         } else if append.entry.is_none() || planted(ExtraBug::LeaderVotesFirst) {
             env.send(node, Body::Append(append));
         }
+    }
+
+    pub(super) fn send_abridged(
+        &self,
+        env: &mut Env<'_, '_>,
+        node: NodeId,
+        append: Append,
+        entry: &AbridgedEntry,
+    ) {
+        env.send_after(self.depends_on, node, entry.message(append, Some(Arc::clone(&self.basis))));
     }
 
     pub(super) fn on_verdict(&mut self, serial: u64, agrees: bool) {

@@ -12,6 +12,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::unchanged::LargeValues;
 use crate::shard::protocol::consensus::{Basis, Done, Head, Phase};
 
 impl Leader {
@@ -171,6 +172,8 @@ impl Leader {
         let snapshot =
             if may_pause { round.snapshot.clone() } else { std::mem::take(&mut round.snapshot) };
         let ids = check.round_ids(env, &self.proposer, &snapshot);
+        let settled = snapshot.objects.iter().filter(|(key, _)| !snapshot.unsettled.contains(key));
+        let large_values = LargeValues::among(env, settled);
         let read = (snapshot, matches!(check, Check::Offer));
         let state = (term.room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, ids), read, state);
@@ -195,6 +198,7 @@ impl Leader {
             RoundState::Offered(Offer::new(env, head, Basis { serial, keys }))
         });
         if let Some(entry) = entry {
+            self.proposer.abridge_to(large_values.abridge(&entry));
             self.proposer.propose(env, replica, entry);
         } else if read_serial.is_none() {
             self.proposer.broadcast_by(env.now());

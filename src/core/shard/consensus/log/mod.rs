@@ -16,6 +16,7 @@ use super::env::Env;
 use super::leader::{AtOnce, BUSY_MS, Caller, Leader, POLL_MS, Resign, Waiter, survivors};
 use super::quorums::Quorums;
 use super::results::ResultCache;
+use super::unchanged;
 use crate::api::{Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::BucketId;
@@ -119,7 +120,9 @@ impl ConsensusLog {
             replica.acceptor.store(env);
         }
         let tending = env.tend_undo_log().then(|| env.now().plus_ms(POLL_MS));
-        while let Some((from, at, envelope)) = self.inbox.pop_front() {
+        while let Some((from, at, envelope)) =
+            self.inbox.pop_front_if(|(_, at, it)| replica.is_ready_for(env, &mut it.body, *at))
+        {
             replica.on_message(env, &mut self.leader, (from, at), envelope.body);
         }
         replica.follower.advance(env, &mut replica.acceptor);
@@ -324,6 +327,19 @@ impl Replica {
         self.handed_off.filter(|(ballot, _)| *ballot == self.highest).map(|(_, node)| node)
     }
 
+    /// Whether a message can be handled now. An abridged entry must first get its values.
+    fn is_ready_for(&mut self, env: &mut Env<'_, '_>, body: &mut Body, arrived: Mono) -> bool {
+        let Body::Abridged(abridged) = body else { return true };
+        if let Some(open) = env.open_rounds() {
+            open.on_append(&abridged.append);
+        }
+        // The previous entry may have written the values.
+        if let Some(parent) = abridged.append.head.parent {
+            self.follower.on_decided(env, &self.acceptor, parent);
+        }
+        !unchanged::is_awaiting_disk(env, abridged, arrived)
+    }
+
     fn on_message(
         &mut self,
         env: &mut Env<'_, '_>,
@@ -352,6 +368,11 @@ impl Replica {
             }
             Body::Append(append) => self.on_append(env, from, append, None),
             Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
+            Body::Abridged(abridged) => {
+                let (append, basis) = unchanged::unpack(env, *abridged);
+                self.on_append(env, from, append, basis);
+            }
+            Body::NeedsValues => leader.iter_mut().for_each(|it| it.on_needs_values(from, at)),
             Body::Verdict { ballot, serial, agrees } => {
                 if let Some(leader) = leader {
                     leader.on_verdict(ballot, serial, agrees);

@@ -19,6 +19,7 @@ use crate::api::{Command, Fault, Op, Request};
 use crate::hash::BucketId;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
+use crate::shard::protocol::consensus::{Body, Envelope};
 pub(crate) use blocking::{end_waits, sleeping_clients};
 pub(crate) use broadcast::BroadcastOp;
 use scripts::Scripts;
@@ -49,6 +50,15 @@ impl Redis {
     /// The memory of the cached scripts, in bytes.
     pub(crate) fn script_bytes(&self) -> usize {
         self.scripts.bytes
+    }
+
+    /// Gives a request to a log the sources that its coordinator has left out, if they are cached
+    /// here, and caches those that it carries.
+    #[inline]
+    pub(crate) fn attach_scripts(&mut self, envelope: &mut Envelope) {
+        if let Body::Submit { job, .. } = &mut envelope.body {
+            job.task.scripts().for_each(|(digest, source)| self.scripts.attach(digest, source));
+        }
     }
 
     /// Starts a transaction or a broadcast.

@@ -1,5 +1,8 @@
 //! The scripts that EVALSHA can name. As in Redis this is a cache: a client that gets NOSCRIPT
 //! sends the source again.
+//!
+//! A script that came only with another shard's request is hidden from clients. Otherwise a request
+//! in flight could undo a SCRIPT FLUSH.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,8 +20,10 @@ pub(super) struct Scripts {
     sources: BTreeMap<Vec<u8>, Bytes>,
     /// The digests, oldest first.
     order: VecDeque<Vec<u8>>,
-    /// The same sources, so that a known one need not be hashed.
+    /// The sources that are not hidden, so that a known one need not be hashed.
     known: BTreeSet<Bytes>,
+    /// The digests of the hidden scripts.
+    hidden: BTreeSet<Vec<u8>>,
     pub(super) bytes: usize,
     pub(super) bytes_max: usize,
 }
@@ -26,47 +31,81 @@ pub(super) struct Scripts {
 impl Default for Scripts {
     fn default() -> Self {
         let (sources, order) = (BTreeMap::new(), VecDeque::new());
-        Self { sources, order, known: BTreeSet::new(), bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
+        let (known, hidden) = (BTreeSet::new(), BTreeSet::new());
+        Self { sources, order, known, hidden, bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
     }
 }
 
 impl Scripts {
     pub(super) fn get(&self, digest: &[u8]) -> Option<&Bytes> {
-        self.sources.get(&digest.to_ascii_lowercase())
+        let digest = digest.to_ascii_lowercase();
+        self.sources.get(&digest).filter(|_| !self.hidden.contains(&digest))
+    }
+
+    /// Fills in an empty source from the cache, or caches one that is not empty.
+    pub(super) fn attach(&mut self, digest: &[u8], source: &mut Bytes) {
+        let digest = digest.to_ascii_lowercase();
+        match self.sources.get(&digest) {
+            Some(cached) if source.is_empty() => source.clone_from(cached),
+            None if !source.is_empty() => {
+                self.store(digest.clone(), source);
+                self.hidden.insert(digest);
+            }
+            Some(_) | None => {}
+        }
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self { bytes_max: self.bytes_max, ..Self::default() };
     }
 
-    /// Caches a script, and returns whether it is new. The oldest ones make room for it.
+    /// Caches a script, and returns whether it is new to clients.
     pub(super) fn insert(&mut self, source: &[u8]) -> bool {
         if self.known.contains(source) {
             return false;
         }
         let digest = sha1_hex(source).into_bytes();
-        if self.sources.contains_key(&digest) {
+        if !self.sources.contains_key(&digest) {
+            self.store(digest.clone(), source);
+        } else if !self.hidden.remove(&digest) {
             return false;
         }
+        self.known.insert(self.sources[&digest].clone())
+    }
+
+    /// Adds a new script. The oldest ones make room for it.
+    fn store(&mut self, digest: Vec<u8>, source: &[u8]) {
         self.bytes += OVERHEAD_BYTES + source.len();
         while self.bytes > self.bytes_max
             && let Some(oldest) = self.order.pop_front()
         {
             let source = self.sources.remove(&oldest).expect("each digest has its source");
             self.known.remove(&source);
+            self.hidden.remove(&oldest);
             self.bytes -= OVERHEAD_BYTES + source.len();
         }
-        let source = Bytes::copy_from_slice(source);
-        self.known.insert(source.clone());
-        self.sources.insert(digest.clone(), source);
+        self.sources.insert(digest.clone(), Bytes::copy_from_slice(source));
         self.order.push_back(digest);
-        true
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_script_from_a_coordinator_is_hidden_until_a_client_loads_it() {
+        let (mut scripts, source) = (Scripts::default(), Bytes::from("return 1"));
+        let (digest, mut omitted) = (sha1_hex(&source).into_bytes(), Bytes::new());
+        scripts.attach(&digest, &mut omitted);
+        assert!(omitted.is_empty());
+        scripts.attach(&digest, &mut source.clone());
+        scripts.attach(&digest, &mut omitted);
+        assert_eq!((&omitted, scripts.get(&digest)), (&source, None));
+        assert!(scripts.insert(&source));
+        assert_eq!(scripts.get(&digest), Some(&source));
+        assert_eq!(scripts.bytes, OVERHEAD_BYTES + source.len());
+    }
 
     #[test]
     fn the_oldest_script_makes_room_for_a_new_one() {

@@ -152,7 +152,9 @@ fn delete_parts(
 fn order_delete(cx: &mut Context<'_>, delete: &mut Request) {
     let Some(key) = delete.op.key().cloned() else { return };
     let op = Op::Delete { key, context: WriteContext::Known };
-    let ordered = Request { op, request_id: Some(cx.new_request_id()), ..delete.clone() };
+    // With a session even an absent key gets a dot, which the batch's client may need.
+    let (request_id, session) = (Some(cx.new_request_id()), Some(Box::default()));
+    let ordered = Request { op, request_id, session, ..delete.clone() };
     if cx.plan_internal(&ordered) == Path::Log {
         *delete = ordered;
     }

@@ -113,7 +113,12 @@ impl World {
         ) = (&open.request.op, &reply)
         {
             let kept = usize::from(written.acks_fallback);
-            self.check_durable(key, &open.request, written.dot, kept);
+            // A delete of an absent key may be only a read.
+            if written.dot.seq == 0 {
+                assert!(matches!(open.request.op, Op::Delete { .. }) && !written.existed);
+            } else {
+                self.check_durable(key, &open.request, written.dot, kept);
+            }
         }
         match (&open.request.op, &reply) {
             (Op::Get { key }, Reply::Read(read)) => {
@@ -231,7 +236,7 @@ fn fate(reply: &Reply) -> (Fate, Option<Dot>) {
     match reply {
         Reply::Written(written) => {
             let members = usize::from(written.acks_home);
-            (Fate::Acknowledged { members }, Some(written.dot))
+            (Fate::Acknowledged { members }, Some(written.dot).filter(|dot| dot.seq > 0))
         }
         Reply::Fault(fault) if fault.outcome() == Outcome::Refused => (Fate::Refused, None),
         Reply::Fault(_) => (Fate::Unknown, None),

@@ -11,6 +11,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::leader::offer::Offer;
 use crate::shard::consensus::leader::round::RoundState;
+use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{Append, Body, EntryId, LogEntry, Phase};
 use crate::time::Mono;
 
@@ -38,6 +39,8 @@ pub(crate) struct Broadcaster {
     pub(super) notice: Option<EntryId>,
     /// The number of the last dot before the last proposal, against which lags are measured.
     pub(super) lag_base: u64,
+    /// The shorter form of the proposed entry, if it has one.
+    pub(super) abridged: Option<AbridgedEntry>,
 }
 
 /// What a leader is doing, which decides whether it polls.
@@ -72,6 +75,7 @@ impl Broadcaster {
             next_heartbeat: now,
             notice: None,
             lag_base: 0,
+            abridged: None,
         }
     }
 
@@ -195,9 +199,14 @@ impl Broadcaster {
                     let work_ms = add_unanswered((node, member), content, &mut append);
                     member.payload = Some(SentPayload { serial: self.serial, at: now, work_ms });
                 }
-                match round.offer() {
-                    Some(offer) => offer.send(env, node, append),
-                    None => env.send(node, Body::Append(append)),
+                let abridged = self.abridged.as_ref().filter(|it| {
+                    it.is_in(&append) && node != env.me && now >= member.needs_values_until
+                });
+                match (round.offer(), abridged) {
+                    (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
+                    (Some(offer), None) => offer.send(env, node, append),
+                    (None, Some(entry)) => env.send(node, entry.message(append, None)),
+                    (None, None) => env.send(node, Body::Append(append)),
                 }
             }
         }

@@ -18,6 +18,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::Work;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
+use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{
     Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, Survivor, VoterStatus, Window,
 };
@@ -29,6 +30,9 @@ pub(super) use term::{Member, Term};
 const NOTICE_MS: u64 = 2;
 /// Time after which a leader gives up a campaign, or an entry that nobody waits for.
 const GIVE_UP_MS: u64 = 5_000;
+/// How long a replica that has lacked a value gets whole entries, in milliseconds. Otherwise it
+/// could stay one version behind a busy key, and lack every value.
+const WHOLE_ENTRIES_MS: u64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Proposer {
@@ -171,6 +175,21 @@ impl Proposer {
         self.send_to_all(env.now());
     }
 
+    /// Sets the shorter form in which other replicas get the next entry.
+    pub(super) fn abridge_to(&mut self, entry: Option<AbridgedEntry>) {
+        self.broadcaster.abridged = entry;
+    }
+
+    /// Sends the newest entry again, with all its values. If it is decided already, the broadcast
+    /// makes the replica ask for a catch-up.
+    pub(super) fn send_whole_entries(&mut self, to: NodeId, now: Mono) {
+        if self.phase().is_some() {
+            let member = self.term.member_mut(to);
+            (member.payload, member.needs_values_until) = (None, now.plus_ms(WHOLE_ENTRIES_MS));
+            self.broadcast_by(now);
+        }
+    }
+
     /// Applies the newest entry once a quorum has accepted it, and returns its id.
     pub(super) fn decide(
         &mut self,
@@ -182,6 +201,7 @@ impl Proposer {
             return None;
         }
         apply(env, replica, Arc::clone(entry));
+        self.broadcaster.abridged = None;
         (*entry, *phase) = (Arc::new(entry.without_values()), Phase::Decided);
         Some(entry.head.id)
     }

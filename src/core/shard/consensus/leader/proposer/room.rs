@@ -33,7 +33,8 @@ impl Term {
             headrooms.filter(|&bytes| self.has_quorum_with(env, |left| left >= bytes)).max()
         };
         // The margin is for other partitions, and for the ends of segments that stay unused.
-        Room { refusal, bytes_max: headroom.map(|bytes| bytes / (LogEntry::WRITES + 1)) }
+        let bytes_max = headroom.map(|bytes| bytes / (LogEntry::WRITES + 1));
+        Room { refusal, bytes_max, is_short: self.is_short_of_room() }
     }
 
     /// Whether replicas without room must accept an entry too.

@@ -48,6 +48,8 @@ pub(crate) struct Member {
     pub(super) asked: u64,
     /// Set once the current entry or read was sent to the replica.
     pub(super) payload: Option<SentPayload>,
+    /// Until when the replica gets no abridged entries, because it has lacked a value.
+    pub(super) needs_values_until: Mono,
 }
 
 impl Member {

@@ -24,8 +24,9 @@ use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::pages::{ColdPages, Pages, ReadPages};
 use crate::shard::consensus::results::RoundResults;
+use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
-    EntryId, Head, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
+    EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
 
 /// The steps that a script is charged for each further round, which bounds their number.
@@ -128,6 +129,10 @@ impl<'a> Evaluation<'a> {
             wake_if_blocked(blocked, (caller.node, &job.task), &reply);
             return Ok(Some(reply));
         }
+        if self.deletes_nothing(env, job, corrupt) {
+            sometimes!("a delete of an absent key was only a read");
+            return Ok(Some(absent::REPLY));
+        }
         let (command, registration) = match &mut job.task {
             Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
                 return Err(Fault::TimedOut);
@@ -186,6 +191,21 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Whether a request is a delete that is only a read (`absent.rs`).
+    fn deletes_nothing(&self, env: &Env<'_, '_>, job: &Job, corrupt: &BTreeSet<Key>) -> bool {
+        let is_absent = |key| {
+            absent::has_nothing_to_delete(self.workspace.object(key))
+                && !corrupt.contains(key)
+                && (!self.snapshot.unsettled.contains(key)
+                    || planted(ExtraBug::AbsentDeleteNeverWritten))
+        };
+        absent::may_be_read(job)
+            && job.task.keys().all(is_absent)
+            && !self.workspace.room.is_short
+            && env.cx.view.has_level_5()
+            && job.task.command().is_some_and(|it| env.cx.view.check_command_placement(it).is_ok())
     }
 
     /// Runs a command other than a transaction. Returns `None` if the command needs no pages.
@@ -328,13 +348,16 @@ impl<'a> Evaluation<'a> {
         if is_empty {
             return (None, basis);
         }
-        let (window, carrier) = results.write(env, &mut workspace);
+        let (window, mut carrier) = results.write(env, &mut workspace);
         let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
         let mut items = workspace.into_items();
         for item in &mut items {
             if let Some(later) = snapshot.later.get(&item.key) {
                 item.object = reconcile(&item.object, later);
             }
+        }
+        if let Some(carrier) = carrier.as_mut().filter(|_| env.cx.view.has_level_5()) {
+            unchanged::replies::cut_values(&mut carrier.object.entries[0], &items, env.page_bytes);
         }
         items.extend(carrier);
         let head = Head { id, parent: Some(head.id), before, last, window };

@@ -1,0 +1,39 @@
+//! How an EVALSHA travels to the leader of a log without the source of its script.
+//!
+//! From feature level 5 on, a coordinator first sends an empty source. The receiver takes the real
+//! one from its own cache, or answers `Done::NeedsSource`. An EVAL always keeps its source: SHA-1
+//! has collisions, so its digest could name another script.
+
+use bytes::Bytes;
+
+use super::consensus::Task;
+use crate::api::Command;
+use crate::api::transaction::Statement;
+
+/// The digest of the one script whose source really is empty.
+const EMPTY_DIGEST: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
+
+impl Task {
+    /// The digest and the source of each EVALSHA whose script the coordinator has.
+    pub(crate) fn scripts(&mut self) -> impl Iterator<Item = (&[u8], &mut Bytes)> {
+        let statements: &mut [Statement] = if let Self::Run(Command::Transaction(it)) = self
+            && it.has_script
+        {
+            &mut it.statements
+        } else {
+            &mut []
+        };
+        statements.iter_mut().filter_map(|Statement { frame, marks, script }| {
+            let digest = frame.get(marks.get(1)?.clone())?;
+            (!digest.eq_ignore_ascii_case(EMPTY_DIGEST)).then_some((digest, script.as_mut()?))
+        })
+    }
+
+    pub(crate) fn omit_sources(&mut self) {
+        self.scripts().for_each(|(_, source)| source.clear());
+    }
+
+    pub(crate) fn lacks_source(&mut self) -> bool {
+        self.scripts().any(|(_, source)| source.is_empty())
+    }
+}
