@@ -176,6 +176,7 @@ pub const NAMES: &[&str] = &[
     "a log entry was decided in one round",
     "a leader withdrew a log entry",
     "a delete of an absent key was only a read",
+    "a replica asked for the source of a script",
     "a replica restored a value that a log entry had omitted",
     "a replica lacked a value that a log entry had omitted",
     "a lone replica wrote a log entry without a vote",

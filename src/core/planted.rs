@@ -301,6 +301,8 @@ bugs! {
     AbsentDeleteNeverWritten = "absent-delete-never-written",
     /// A replica votes for an abridged entry whose value it could not restore. C1.
     VoteWithoutValue = "vote-without-value",
+    /// A leader runs an EVALSHA without the source, if its own cache lacks the script. K1.
+    ScriptMissIgnored = "script-miss-ignored",
     /// A leader replies on the vote of one other replica, before its own is durable. K1.
     ReplyBeforeLeaderVotes = "reply-before-leader-votes",
     /// A value from the log reappears when the plain write that hid it expires. K1.

@@ -111,7 +111,7 @@ pub(crate) fn has_digest(arguments: Arguments<'_>) -> bool {
 }
 
 /// The digest by which clients name a script.
-pub(crate) fn sha1_hex(source: &[u8]) -> String {
+pub fn sha1_hex(source: &[u8]) -> String {
     Hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, source).as_ref()).to_string()
 }
 

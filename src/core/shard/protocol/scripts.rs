@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::consensus::Task;
 use crate::api::Command;
 use crate::api::transaction::Statement;
+use crate::planted::{ExtraBug, planted};
 
 /// The digest of the one script whose source really is empty.
 const EMPTY_DIGEST: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
@@ -34,6 +35,6 @@ impl Task {
     }
 
     pub(crate) fn lacks_source(&mut self) -> bool {
-        self.scripts().any(|(_, source)| source.is_empty())
+        self.scripts().any(|(_, source)| source.is_empty()) && !planted(ExtraBug::ScriptMissIgnored)
     }
 }

@@ -310,6 +310,7 @@ impl Submission {
             }
             Done::Elsewhere(_) => client.wait(self),
             Done::NeedsSource => {
+                sometimes!("a replica asked for the source of a script");
                 self.sends_sources = true;
                 if is_latest || self.open.is_empty() {
                     self.attempt_in_time(cx, client);
