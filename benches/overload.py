@@ -224,7 +224,11 @@ class Generator:
         self.next_number = 0
 
     def messages(self) -> float:
-        return sum(node.metrics()["peerage_peer_messages_total"] for node in self.nodes)
+        # Bundles grow with the load, which would hide repeated messages.
+        return sum(
+            it["peerage_peer_messages_total"] + it.get("peerage_peer_bundled_messages_total", 0)
+            for it in (node.metrics() for node in self.nodes)
+        )
 
     async def send(self, workload: Workload, numbers: range, rate: float | None) -> Counter[str]:
         now, senders = time.monotonic(), []

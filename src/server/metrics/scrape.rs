@@ -144,8 +144,10 @@ fn connections(out: &mut Exposition, shared: &Shared, http: u64) {
     out.counter("peerage_peer_links_total", "Peer links established.", metrics.links.count());
     let help = "Connections to the cluster port that lacked the secret.";
     out.counter("peerage_peer_auth_failures_total", help, metrics.strangers.count());
-    let help = "Messages of the data plane to other nodes.";
+    let help = "Messages of the data plane to other nodes. A bundle is one message.";
     out.counter("peerage_peer_messages_total", help, shared.peers.messages.count());
+    let help = "Consensus messages that followed the first one of their bundle.";
+    out.counter("peerage_peer_bundled_messages_total", help, shared.peers.bundled.count());
     let help = "Messages to other nodes that were dropped.";
     out.counter("peerage_peer_messages_dropped_total", help, metrics.messages_dropped.count());
 }

@@ -19,7 +19,7 @@ use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::shard::{Message, ShardId};
 use peerage_core::time::Mono;
 use peerage_core::wire::SiteTraffic;
-use peerage_core::wire::peer::{self, Frame, Published};
+use peerage_core::wire::peer::{self, Bundler, Frame, Published};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Duration, sleep, timeout};
@@ -104,6 +104,8 @@ pub(crate) struct Peers {
     links: Mutex<BTreeMap<NodeId, PeerLinks>>,
     /// The messages that shards have sent to other nodes.
     pub(crate) messages: Counter,
+    /// The consensus messages that needed no message of their own, because they shared a bundle.
+    pub(crate) bundled: Counter,
     /// Whether some queue may be long, and the clock of the times in the queues.
     has_long_queue: AtomicBool,
     clock: OnceLock<Clock>,
@@ -118,8 +120,9 @@ pub(crate) struct PeerLinks {
 }
 
 /// The messages of one turn for other nodes, encoded.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Outgoing {
+    bundler: Bundler,
     chunks: BTreeMap<NodeId, Chunk>,
     /// The publications of the turn, which every node should get.
     published: u64,
@@ -133,12 +136,15 @@ struct Chunk {
 }
 
 impl Outgoing {
-    pub(crate) fn new(published: u64) -> Self {
-        Self { chunks: BTreeMap::new(), published }
+    pub(crate) fn new(published: u64, feature_level: Option<u32>) -> Self {
+        Self { bundler: Bundler::new(feature_level), chunks: BTreeMap::new(), published }
     }
 
     /// Adds a message for `to`.
     pub(crate) fn add(&mut self, to: NodeId, message: Message) {
+        if self.bundler.takes(&message) {
+            return self.bundler.add(to, message);
+        }
         let chunk = self.chunks.entry(to).or_default();
         let is_publication = self.published > 0 && message.is_publication();
         match peer::encode(&Frame::Shard(message.into()), &mut chunk.frames) {
@@ -155,7 +161,7 @@ impl Outgoing {
 impl Peers {
     /// Queues the messages of one turn of a shard.
     pub(crate) fn send(&self, shared: &Shared, shard: ShardId, outgoing: Outgoing) {
-        let (Outgoing { chunks, published }, now) = (outgoing, shared.clock.mono());
+        let (Outgoing { bundler, chunks, published }, now) = (outgoing, shared.clock.mono());
         let before = if published > 0 { self.publications.own(shard) } else { Count::default() };
         let total = before.total + published;
         for (node, Chunk { frames, messages, publications }) in chunks {
@@ -169,6 +175,17 @@ impl Peers {
                 shared.stats.metrics.messages_dropped.add(messages);
             }
         }
+        bundler.finish(|node, frame| match frame {
+            Ok(frame) => {
+                self.messages.increment();
+                self.bundled.add(peer::bundle_len(&frame).map_or(0, |it| u64::from(it) - 1));
+                let link = self.with(node, |links| links.lane_of(shard)).flatten();
+                if !link.is_some_and(|link| link.push_data(shared, now, None, frame)) {
+                    shared.stats.metrics.messages_dropped.increment();
+                }
+            }
+            Err(error) => log!(ERROR, %error, "a message was dropped"),
+        });
         if published > 0 {
             self.publications.set_own(shard, Count { total, last: now });
         }
@@ -517,20 +534,23 @@ impl<'a> FramesByThread<'a> {
 
     /// Sorts frames until the next one is incomplete or compressed.
     fn sort_plain(&mut self, received: &mut BytesMut) -> Result<(), String> {
-        loop {
+        while self.reach_plain_frame(received).map_err(|error| self.damage(&error))? {
             let before = received.len();
-            match self.next_frame(received).map_err(|error| self.damage(&error))? {
-                Some(frame) => self.sort(frame, before - received.len())?,
-                None => return Ok(()),
-            }
+            let Some(frame) = peer::decode(received).map_err(|it| self.damage(&it))? else { break };
+            self.sort(frame, before - received.len())?;
         }
+        Ok(())
     }
 
-    /// Takes the next frame for the core out of `received`, and handles any frames for the shell
-    /// before it. It stops at a compressed frame.
-    fn next_frame(&mut self, received: &mut BytesMut) -> Result<Option<Frame>, peer::FrameError> {
+    /// Handles the bundles and the frames for the shell at the start of `received`. Returns `false`
+    /// if a compressed frame follows them.
+    fn reach_plain_frame(&mut self, received: &mut BytesMut) -> Result<bool, peer::FrameError> {
         loop {
-            if let Some(conditions) = peer::take_conditions(received)? {
+            let before = received.len();
+            if let Some(messages) = peer::take_bundle(received)? {
+                let bytes = (before - received.len()) / messages.len();
+                messages.for_each(|message| self.enqueue(message, bytes));
+            } else if let Some(conditions) = peer::take_conditions(received)? {
                 self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
             } else if let Some(locations) = peer::take_locations(received)? {
                 self.on_locations(&locations);
@@ -538,10 +558,8 @@ impl<'a> FramesByThread<'a> {
                 self.link.usage.on_frame(self.shared, &usage);
             } else if let Some(published) = peer::take_published(received)? {
                 self.on_published(published);
-            } else if peer::is_compressed(received) {
-                return Ok(None);
             } else {
-                return peer::decode(received);
+                return Ok(!peer::is_compressed(received));
             }
         }
     }
@@ -583,9 +601,7 @@ impl<'a> FramesByThread<'a> {
                 if let Some(last) = self.published.filter(|_| message.is_publication()) {
                     self.advance(Published { count: last.count.saturating_add(1), ..last });
                 }
-                let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
-                queued.push((self.link.node, message));
-                *weight += bytes.max(MESSAGE_WEIGHT_MIN);
+                self.enqueue(message, bytes);
             }
             Frame::Refusal(refusal) => return Err(format!("{}: {}", refusal.code, refusal.text)),
             Frame::Hello(_) | Frame::HelloAck(_) => {
@@ -593,6 +609,13 @@ impl<'a> FramesByThread<'a> {
             }
         }
         Ok(())
+    }
+
+    #[inline]
+    fn enqueue(&mut self, message: Message, bytes: usize) {
+        let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
+        queued.push((self.link.node, message));
+        *weight += bytes.max(MESSAGE_WEIGHT_MIN);
     }
 
     /// Delivers the frames, and then waits while one of their shards is behind. That fills the

@@ -524,7 +524,8 @@ impl Shell {
         let shared = &self.shared;
         let me = shared.identity.node;
         let mut local: Vec<Vec<(NodeId, Message)>> = Vec::new();
-        let mut remote = links::Outgoing::new(published);
+        let level = self.view.borrow().layout.as_ref().map(|layout| layout.feature_level);
+        let mut remote = links::Outgoing::new(published, level);
         for (to, message) in messages.drain(..) {
             if to == me {
                 local.resize_with(shared.shards.len(), Vec::new);

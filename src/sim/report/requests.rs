@@ -94,6 +94,7 @@ fn select(kept: &Kept<'_>, incidents: &[usize], exchange: &Exchange) -> Selectio
     let partitions =
         exchange.keys.iter().map(|key| key.token.partition(outcome.scenario.options.partitions));
     let logs: BTreeSet<String> = partitions.map(payload::partition_suffix).collect();
+    let is_in_its_log = |text: &str| logs.iter().any(|it| text.ends_with(it));
     let is_its = |key: &Key| {
         !key.bucket.is_internal() && exchange.keys.iter().any(|it| it.bytes == key.bytes)
     };
@@ -117,18 +118,18 @@ fn select(kept: &Kept<'_>, incidents: &[usize], exchange: &Exchange) -> Selectio
             own.insert(index);
         } else if let (Facts::Arrived { .. }, Some(sent)) = (&event.facts, cause) {
             let has_asked =
-                || others.iter().any(|&it: &usize| events[it].text.starts_with("log request"));
+                || others.iter().any(|&it: &usize| events[it].text.contains("log request"));
             if others.contains(&sent) {
                 others.insert(index);
             } else if event.lane == Lane::Node(exchange.place)
-                && events[sent].text.starts_with("log reply")
+                && events[sent].text.contains("log reply")
                 && exchange.verdict == Verdict::Ok
                 && has_asked()
             {
                 log_reply = Some([sent, index]);
             }
         } else if kept.keys[index].iter().any(is_its)
-            || logs.iter().any(|it| event.text.ends_with(it))
+            || event.text.split(payload::MESSAGE_SEPARATOR).any(is_in_its_log)
         {
             others.insert(index);
         }

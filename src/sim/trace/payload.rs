@@ -190,25 +190,31 @@ pub(crate) fn silence(client: usize) -> Details {
     Details { facts, ..Details::text("no answer") }
 }
 
+/// What stands between the texts of the messages of a bundle.
+pub(crate) const MESSAGE_SEPARATOR: &str = "; ";
+
 /// Describes an outgoing frame.
 pub(crate) fn sent(bytes: &[u8], to: Place, copies: usize, cut: bool) -> Details {
-    let parcel = match peer::decode(&mut BytesMut::from(bytes)) {
-        Ok(Some(Frame::Shard(message))) => Some(message),
-        Ok(
-            Some(Frame::Cluster(_) | Frame::Hello(_) | Frame::HelloAck(_) | Frame::Refusal(_))
-            | None,
-        )
-        | Err(_) => None,
+    let mut frame = BytesMut::from(bytes);
+    let messages: Vec<Message> = if let Ok(Some(bundle)) = peer::take_bundle(&mut frame) {
+        bundle.collect()
+    } else if let Ok(Some(Frame::Shard(message))) = peer::decode(&mut frame) {
+        vec![message.into()]
+    } else {
+        Vec::new()
     };
-    let message: Option<Message> = parcel.map(Into::into);
-    let (keys, parcel) = message.as_ref().map(open).unzip();
-    let mut text = format!("{} to n{}", parcel.as_ref().map_or("control", |it| it.name), to + 1);
-    if let Some(message) = &message
-        && matches!(message.unfenced().1, Message::Consensus(_) | Message::Relay(_))
-        && let Route::Partition(partition) = message.route()
-    {
-        text += &partition_suffix(partition);
-    }
+    let describe = |message: &Message| {
+        let mut text = format!("{} to n{}", open(message).1.name, to + 1);
+        if matches!(message.unfenced().1, Message::Consensus(_) | Message::Relay(_))
+            && let Route::Partition(partition) = message.route()
+        {
+            text += &partition_suffix(partition);
+        }
+        text
+    };
+    let text = messages.iter().map(describe).reduce(|all, next| all + MESSAGE_SEPARATOR + &next);
+    let text = text.unwrap_or_else(|| format!("control to n{}", to + 1));
+    let (keys, parcel) = messages.first().map(open).unzip();
     let keys = keys.unwrap_or_default();
     Details { text, keys, facts: Facts::Sent { to, copies, cut, parcel } }
 }

@@ -6,6 +6,7 @@
 //! limits of bootstrap and of the final checks assume fast nodes.
 
 use peerage_core::limits::TURN_INPUTS_MAX;
+use peerage_core::wire::peer;
 
 use super::process::Effect;
 
@@ -18,7 +19,7 @@ const CHARGED_INPUTS_MAX: usize = 32;
 pub(crate) struct Costs {
     /// For each request or message that it takes.
     pub(crate) input_us: u64,
-    /// For each message that it sends to another node.
+    /// For each message that it sends to another node, alone or in a bundle.
     pub(crate) message_us: u64,
     /// For each KiB that it sends or stores.
     pub(crate) kib_us: u64,
@@ -35,12 +36,17 @@ impl Costs {
         if self == Self::default() {
             return 0;
         }
-        let messages = effects.iter().filter(|it| matches!(it, Effect::Send(..))).count();
+        let messages: u64 = effects.iter().map(messages_of).sum();
         let bytes: usize = effects.iter().map(bytes_of).sum();
         inputs as u64 * self.input_us
-            + messages as u64 * self.message_us
+            + messages * self.message_us
             + bytes as u64 * self.kib_us / 1024
     }
+}
+
+fn messages_of(effect: &Effect) -> u64 {
+    let Effect::Send(_, frame) = effect else { return 0 };
+    peer::bundle_len(frame).map_or(1, u64::from)
 }
 
 fn bytes_of(effect: &Effect) -> usize {

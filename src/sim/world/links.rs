@@ -107,7 +107,7 @@ impl Links {
         mut bytes: Bytes,
     ) {
         let Some((to, link)) = self.linked(hosts, place, to) else { return };
-        env.tally.messages += 1;
+        env.tally.messages += peer::bundle_len(&bytes).map_or(1, u64::from);
         env.tally.bytes += bytes.len() as u64;
         let pids = (hosts[place].pid, link.pid);
         let opens_us = link.complete_us.saturating_sub(env.now_us);

@@ -306,9 +306,7 @@ impl Process {
             self.log.hand(ShardId(shard), batch);
         }
         out.extend(turn.reads.drain(..).map(|read| Effect::Read(shard, read)));
-        for (to, message) in turn.messages.drain(..) {
-            running.pass(to, message, out);
-        }
+        running.send(shard, &mut turn.messages, out);
         running.deliver_published(shard, out);
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.setup, out);
@@ -467,6 +465,10 @@ impl Process {
     ) -> bool {
         let Some(running) = &mut self.running else { return true };
         let mut buffer = BytesMut::from(bytes);
+        let Ok(bundle) = peer::take_bundle(&mut buffer) else { return false };
+        if let Some(mut messages) = bundle {
+            return messages.all(|message| running.deliver(from, message, out));
+        }
         match peer::decode(&mut buffer) {
             Ok(Some(Frame::Cluster(message))) => {
                 running.control(now, cluster::Input::Peer { from, message }, &mut self.log, out);
@@ -788,6 +790,22 @@ impl Running {
             }
             out.push(Effect::Send(node, encode(&Frame::Cluster(message), &mut self.frame)));
         }
+    }
+
+    /// Sends the messages of a shard's turn.
+    fn send(&mut self, shard: u16, messages: &mut Vec<(NodeId, Message)>, out: &mut Vec<Effect>) {
+        let level = self.lanes[usize::from(shard)].worker.shard().feature_level();
+        let mut bundler = peer::Bundler::new(level);
+        for (to, message) in messages.drain(..) {
+            if to != self.me && bundler.takes(&message) {
+                self.rounds.note(&message);
+                bundler.add(to, message);
+            } else {
+                self.pass(to, message, out);
+            }
+        }
+        bundler
+            .finish(|to, frame| out.push(Effect::Send(to, frame.expect("a bundle fits a frame"))));
     }
 
     /// Routes a message to another shard of this node, or to another node.

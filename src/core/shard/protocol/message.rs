@@ -478,6 +478,27 @@ impl Message {
         (epoch, if let Self::Settled(message) = inner { message } else { inner })
     }
 
+    /// The message of a consensus log that it carries, if any.
+    #[inline]
+    pub(crate) fn as_consensus(&self) -> Option<&Envelope> {
+        let inner = if let Self::Fenced { message, .. } = self { message } else { self };
+        if let Self::Consensus(envelope) = inner { Some(envelope) } else { None }
+    }
+
+    /// The same by value, with the sender's ring epoch.
+    #[inline]
+    pub(crate) fn into_consensus(self) -> Option<(u32, Box<Envelope>)> {
+        if let Self::Consensus(envelope) = self {
+            Some((0, envelope))
+        } else if let Self::Fenced { epoch, message } = self
+            && let Self::Consensus(envelope) = *message
+        {
+            Some((epoch, envelope))
+        } else {
+            None
+        }
+    }
+
     /// Asks a replica to merge items that may not replace a corrupt record.
     pub(crate) fn merge(
         call: CallId,

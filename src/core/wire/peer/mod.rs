@@ -36,10 +36,12 @@
 //! | 20, 21 | a forwarded write, its reply | `value.rs` |
 //! | 22, 23, 43 | a replicated write, its acknowledgement, a replicated batch | `value.rs` |
 //! | 24, 25 | a read, its reply | `value.rs` |
+//! | 26 | consensus messages, from version 5 on | `bundle/` |
 //!
 //! A link uses the highest version that both sides speak. `golden_v1.txt` holds the bytes of
 //! version 1, and a test compares the code with them.
 
+mod bundle;
 mod compression;
 mod conditions;
 mod downgrade;
@@ -59,6 +61,7 @@ pub use crate::legacy::level_of_message;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::{cluster, legacy};
+pub use bundle::{Bundler, bundle_len, take_bundle};
 pub use compression::{compress, is_compressed, take_compressed};
 pub use conditions::{encode_conditions, take_conditions};
 pub use downgrade::to_version;
@@ -180,6 +183,7 @@ mod kind {
     pub(super) const REPLICATE_ACK: u8 = 23;
     pub(super) const READ: u8 = 24;
     pub(super) const READ_REPLY: u8 = 25;
+    pub(super) const BUNDLE: u8 = 26;
     pub(super) const REPLICATE_BATCH: u8 = 43;
     pub(super) const REFUSAL: u8 = 62;
 }
@@ -369,24 +373,33 @@ fn take_postcard<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     }
 }
 
+impl Header {
+    fn to_bytes(self) -> [u8; HEADER_BYTES - PREFIX_BYTES] {
+        let mut bytes = [0; HEADER_BYTES - PREFIX_BYTES];
+        bytes[..2].copy_from_slice(&[self.kind, self.version]);
+        bytes[2..4].copy_from_slice(&self.flags.to_le_bytes());
+        bytes[4..12].copy_from_slice(&self.call.to_le_bytes());
+        bytes[12..16].copy_from_slice(&self.epoch.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.left_ms.to_le_bytes());
+        bytes
+    }
+}
+
 fn put_header(header: Header, out: &mut BytesMut) {
-    out.put_u8(header.kind);
-    out.put_u8(header.version);
-    out.put_u16_le(header.flags);
-    out.put_u64_le(header.call);
-    out.put_u32_le(header.epoch);
-    out.put_u32_le(header.left_ms);
+    out.extend_from_slice(&header.to_bytes());
 }
 
 /// Fills in length and checksum of the frame that began at `start`.
 fn seal(start: usize, out: &mut BytesMut) -> Result<(), FrameError> {
-    let bytes = out.len() - start;
-    if bytes > LINK_FRAME_BYTES_MAX {
-        out.truncate(start);
-        let bytes = u64::try_from(bytes).expect("a length fits 64 bits");
+    let frame = out.get_mut(start..).expect("the frame begins within the buffer");
+    fill_prefix(frame).inspect_err(|_| out.truncate(start))
+}
+
+fn fill_prefix(frame: &mut [u8]) -> Result<(), FrameError> {
+    if frame.len() > LINK_FRAME_BYTES_MAX {
+        let bytes = u64::try_from(frame.len()).expect("a length fits 64 bits");
         return Err(FrameError::TooLong { bytes });
     }
-    let frame = out.get_mut(start..).expect("the frame begins within the buffer");
     let (prefix, body) = frame.split_at_mut(PREFIX_BYTES);
     let length = u32::try_from(body.len()).expect("a frame length fits 32 bits");
     let (length_place, checksum_place) = prefix.split_at_mut(4);

@@ -16,6 +16,10 @@ pub(crate) fn check_frame(world: &mut World, place: Place, bytes: &[u8]) {
     if level == LEVEL_MAX {
         return;
     }
+    if level < 5 && peer::bundle_len(bytes).is_some() {
+        let text = format!("at level {level}, n{} sent a bundle", place + 1);
+        world.truth.violate("P3 nothing new is sent before the upgrade", text);
+    }
     let Ok(Some(Frame::Shard(message))) = peer::decode(&mut BytesMut::from(bytes)) else { return };
     let needed = peer::level_of_message(&message);
     if needed > level {

@@ -1,0 +1,268 @@
+//! The encoding of the messages in a bundle: a partition, a kind, and fields (`fields.rs`).
+//!
+//! The messages of an ordinary write have kinds of their own, and all others use postcard. The keys
+//! of an entry travel with their fingerprints, so the receiver does not hash them again.
+
+use std::sync::Arc;
+
+use super::fields::{Decoder, Encoder, Field};
+use crate::api::{Command, Reply, RequestId, Written};
+use crate::causality::{Actor, Dot, Dots, Entry, Object, VersionVector};
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::shard::message::{CallId, ReplicaItem};
+use crate::shard::{
+    Append, Basis, Body, Done, EntryId, Envelope, Head, Job, KeyBasis, LogEntry, Phase, Progress,
+    Stamp, VoterStatus, Window,
+};
+use crate::time::Hlc;
+
+const OTHER: u8 = 0;
+const SUBMIT: u8 = 1;
+const WRITTEN: u8 = 2;
+const EVALUATED: u8 = 3;
+/// An `Append` or an `Offer`.
+const APPEND: u8 = 4;
+/// The `Progress` of a voter that lacks no writes.
+const VOTE: u8 = 5;
+const DECIDED: u8 = 6;
+
+/// The usual size of a message, and of an item of an entry, without keys and values.
+const MESSAGE_BYTES: usize = 96;
+const ITEM_BYTES: usize = 128;
+
+/// The space to reserve for a message. Replies and rare messages may be much longer.
+pub(super) fn estimated_bytes(envelope: &Envelope) -> usize {
+    let payload = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
+        append.entry.as_ref().map(|entry| entry.bytes() + ITEM_BYTES * entry.items.len())
+    } else if let Body::Submit { job, .. } = &envelope.body {
+        job.task.command().map(Command::bytes)
+    } else {
+        None
+    };
+    MESSAGE_BYTES + payload.unwrap_or(0)
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "postcard encodes every message")]
+pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
+    out.put(&envelope.partition);
+    match &envelope.body {
+        Body::Submit { call, left_ms, avoid, job } => {
+            let Job { task, id, is_retry, previous, has_session, copies } = job;
+            out.put(&SUBMIT).put(call).put(left_ms).put(avoid).postcard(task);
+            out.put(id).put(is_retry).put(previous).put(has_session).put(&u8::from(*copies));
+        }
+        Body::Done { call, result: Done::Reply(reply) } if let Reply::Written(it) = &**reply => {
+            out.put(&WRITTEN).put(call).put(it);
+        }
+        Body::Done { call, result: Done::Reply(reply) }
+            if let Reply::Evaluated { result, written } = &**reply =>
+        {
+            out.put(&EVALUATED).put(call).put(written).postcard(result);
+        }
+        Body::Append(append) if append.lags.is_none() => put_append(append, None, out),
+        Body::Offer(append, basis) if append.lags.is_none() => put_append(append, Some(basis), out),
+        Body::Progress(Progress {
+            ballot,
+            serial,
+            status: VoterStatus::Voter,
+            accepted,
+            applied,
+            is_full,
+            clock: None,
+            objects,
+        }) => {
+            out.put(&VOTE).put(ballot).put(serial).put(accepted).put(applied);
+            out.put(is_full).put(objects);
+        }
+        Body::Decided(id) => {
+            out.put(&DECIDED).put(id);
+        }
+        other => out.put(&OTHER).postcard(other),
+    }
+}
+
+/// The result is valid only if the decoder has not failed.
+pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
+    let (partition, kind) = input.take();
+    let done = |call, reply| Body::Done { call, result: Done::Reply(Box::new(reply)) };
+    let body = match kind {
+        SUBMIT => Body::Submit {
+            call: input.take(),
+            left_ms: input.take(),
+            avoid: input.take(),
+            job: Job {
+                task: input.postcard()?,
+                id: input.take(),
+                is_retry: input.take(),
+                previous: input.take(),
+                has_session: input.take(),
+                copies: input.take::<u8>().into(),
+            },
+        },
+        WRITTEN => done(input.take(), Reply::Written(input.take())),
+        EVALUATED => done(
+            input.take(),
+            Reply::Evaluated { written: input.take(), result: input.postcard()? },
+        ),
+        APPEND => input.section(|input| match input.take() {
+            Some(basis) => Body::Offer(take_append(input), basis),
+            None => Body::Append(take_append(input)),
+        }),
+        VOTE => Body::Progress(Progress {
+            ballot: input.take(),
+            serial: input.take(),
+            status: VoterStatus::Voter,
+            accepted: input.take(),
+            applied: input.take(),
+            is_full: input.take(),
+            clock: None,
+            objects: input.take(),
+        }),
+        DECIDED => Body::Decided(input.take()),
+        OTHER => input.postcard()?,
+        _ => return None,
+    };
+    Some(Box::new(Envelope { partition, body }))
+}
+
+fn put_append(append: &Append, basis: Option<&Basis>, out: &mut Encoder) {
+    out.put(&APPEND).section(|out| {
+        out.put(&basis.is_some());
+        if let Some(basis) = basis {
+            out.put(basis);
+        }
+        out.put(&append.head).put(&append.ballot).put(&append.serial).put(&append.phase);
+        out.put(&append.entry.is_some());
+        if let Some(LogEntry { head, items, adds }) = append.entry.as_deref() {
+            debug_assert_eq!(*head, append.head, "a broadcast carries the entry that it names");
+            out.put(items).put(adds);
+        }
+        out.put(&append.must_accept).put(&append.readmitted).put(&append.is_handed_over);
+        out.put(&append.read);
+    });
+}
+
+fn take_append(input: &mut Decoder<'_>) -> Append {
+    let head = input.take();
+    Append {
+        head,
+        ballot: input.take(),
+        serial: input.take(),
+        phase: input.take(),
+        entry: input
+            .take::<bool>()
+            .then(|| Arc::new(LogEntry { head, items: input.take(), adds: input.take() })),
+        must_accept: input.take(),
+        readmitted: input.take(),
+        is_handed_over: input.take(),
+        read: input.take(),
+        lags: None,
+    }
+}
+
+/// Encodes each structure as its fields, in the given order.
+macro_rules! structures {
+    ($($name:ident { $($field:ident),+ })+) => {$(
+        impl Field for $name {
+            #[inline]
+            fn put(&self, out: &mut Encoder) {
+                $(out.put(&self.$field);)+
+            }
+
+            #[inline]
+            fn take(input: &mut Decoder<'_>) -> Self {
+                Self { $($field: input.take()),+ }
+            }
+        }
+    )+};
+}
+
+structures! {
+    Dot { actor, seq }
+    EntryId { ballot, index }
+    Window { oldest, next, forgotten_ms, newest_ms }
+    Head { id, parent, before, last, window }
+    Entry { dot, hlc, expiry_ms, rid, tag, path, payload }
+    Object { entries, ctx }
+    Stamp { id, at_ms, dot, print, existed, owed }
+    ReplicaItem { key, object, dots, stamp }
+    KeyBasis { key, dots, ctx, is_written }
+    Basis { serial, keys }
+    Written { dot, existed, context, acks_home, acks_fallback, siblings, previous }
+}
+
+/// Encodes numbers that are seldom small in their full width.
+macro_rules! wide_numbers {
+    ($($name:ident($number:ty)),+) => {$(
+        impl Field for $name {
+            #[inline]
+            fn put(&self, out: &mut Encoder) {
+                out.array(self.0.to_le_bytes());
+            }
+
+            #[inline]
+            fn take(input: &mut Decoder<'_>) -> Self {
+                Self(<$number>::from_le_bytes(input.array()))
+            }
+        }
+    )+};
+}
+
+wide_numbers!(PartitionId(u16), Token(u64), Actor(u64), Hlc(u64), CallId(u64), RequestId(u128));
+
+impl Field for Key {
+    fn put(&self, out: &mut Encoder) {
+        out.put(&self.token).put(&self.bucket.0).put(&self.bytes).array(self.mark.to_le_bytes());
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        let (token, bucket, bytes) = (input.take(), BucketId(input.take()), input.take());
+        let mark = u64::from_le_bytes(input.array());
+        input.require(mark.trailing_zeros() >= 2);
+        Self { token, bucket, bytes, mark }
+    }
+}
+
+impl Field for Dots {
+    fn put(&self, out: &mut Encoder) {
+        out.list(self);
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        let (count, mut dots) = (input.take(), Self::new());
+        input.repeat(count, |input| dots.push(input.take()));
+        dots
+    }
+}
+
+impl Field for VersionVector {
+    fn put(&self, out: &mut Encoder) {
+        out.put(&self.len());
+        for (actor, seq) in self.iter() {
+            out.put(&Dot { actor, seq });
+        }
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        let (count, mut vector) = (input.take(), Self::new());
+        input.repeat(count, |input| vector.raise_to(input.take()));
+        vector
+    }
+}
+
+impl Field for Phase {
+    fn put(&self, out: &mut Encoder) {
+        out.put(&match self {
+            Self::Establishing => 0_u8,
+            Self::Proposed => 1,
+            Self::Decided => 2,
+        });
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        let phases = [Self::Establishing, Self::Proposed, Self::Decided];
+        let phase = phases.get(usize::from(input.take::<u8>())).copied();
+        input.require(phase.is_some());
+        phase.unwrap_or(Self::Establishing)
+    }
+}
