@@ -68,7 +68,7 @@ COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
 PERIODIC = ("*Features::on_tick", "*Control::step", "*::compare_digests")
 PARTITIONS = 1024
-TIMEOUT_SECONDS = 300
+TIMEOUT_SECONDS = 120
 # The nodes of a new cluster read before each write until they trust their clocks.
 CLOCK_SETTLING_SECONDS = 4
 ATTEMPTS = 3
@@ -113,11 +113,14 @@ class Load(NamedTuple):
     keys: int
     pipeline: int
 
-    def send(self, connection: Connection) -> None:
-        words = COMMANDS[self.command]
+    def pipelines(self) -> Iterator[list[list[str]]]:
         for first in range(0, self.keys, self.pipeline):
             numbers = range(first, min(first + self.pipeline, self.keys))
-            connection.pipeline([[word.format(it) for word in words] for it in numbers])
+            yield [[word.format(it) for word in COMMANDS[self.command]] for it in numbers]
+
+    def send(self, connection: Connection) -> None:
+        for pipeline in self.pipelines():
+            connection.pipeline(pipeline)
 
     def prepare(self, connection: Connection) -> None:
         self._replace(command=CREATORS.get(self.command, self.command)).send(connection)
@@ -129,12 +132,17 @@ class Counts(NamedTuple):
     system_calls: int
 
 
-def are_served(node: Node, loads: list[Load]) -> bool:
-    with suppress(ErrorReply), node.connect() as connection:
-        for load in loads:
-            load.send(connection)
-        return True
-    return False
+def warm_up(node: Node, load: Load) -> None:
+    """Sends each pipeline until it succeeds."""
+
+    def succeeds(pipeline: list[list[str]]) -> bool:
+        with suppress(ErrorReply), node.connect() as connection:
+            connection.pipeline(pipeline)
+            return True
+        return False
+
+    for pipeline in load.pipelines():
+        wait_for(f"{load.command} to succeed", partial(succeeds, pipeline), TIMEOUT_SECONDS)
 
 
 @contextmanager
@@ -149,8 +157,7 @@ def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[l
         if setup.nodes > 1:
             time.sleep(CLOCK_SETTLING_SECONDS)
             # The first write through a log elects its leader.
-            elections = [Load("INCR", 5 * PARTITIONS, setup.pipeline)]
-            wait_for("the leaders", lambda: are_served(nodes[0], elections), TIMEOUT_SECONDS)
+            warm_up(nodes[0], Load("INCR", 4 * PARTITIONS, setup.pipeline))
         yield nodes
 
 
@@ -161,8 +168,8 @@ def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[lis
     callgrind += [*(f"--toggle-collect={it}" for it in PERIODIC), "--collect-atstart=yes"]
     with cluster(binary, setup, callgrind) as nodes:
         # Valgrind translates code on its first use, which can outlast the timeout of a request.
-        firsts = [Load(command, setup.pipeline, 1) for command in setup.commands]
-        wait_for("the first replies", lambda: are_served(nodes[0], firsts), TIMEOUT_SECONDS)
+        for command in setup.commands:
+            warm_up(nodes[0], Load(command, 1, 1))
         yield nodes
 
 
