@@ -10,6 +10,7 @@
 //! | `levels` | the consistency levels of evictions and of writes |
 //! | `uses` | tells every replica which keys are read |
 //! | `collecting` | counts the pages that are about to be freed |
+//! | `window` | limits the deletes under way by their latency |
 //! | `backpressure` | makes writes wait while eviction is behind |
 
 mod backpressure;
@@ -17,12 +18,13 @@ mod collecting;
 mod hand;
 pub(crate) mod levels;
 pub(crate) mod uses;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::{Consistency, Op, Reply, Request, WriteContext};
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::{EVICTIONS_MAX, WRITE_TIMEOUT_MS};
+use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Reader, log_requests};
@@ -35,6 +37,7 @@ use backpressure::HeldWrites;
 use collecting::{Collecting, Pages};
 use hand::{Found, Hand};
 use uses::Uses;
+use window::{Start, Window};
 
 /// Time between two looks at the pressure on an idle shard, in milliseconds.
 const CHECK_MS: u64 = 250;
@@ -52,6 +55,7 @@ pub(crate) struct Evictor {
     hand: Hand,
     uses: Uses,
     held: HeldWrites,
+    window: Window,
     /// The chosen keys whose records are being read, for their names.
     reading: BTreeMap<Token, (IndexEntry, Weight)>,
     deleting: BTreeMap<CallId, Deletion>,
@@ -85,6 +89,7 @@ struct Deletion {
     bucket: BucketId,
     record: Weight,
     pages: Pages,
+    start: Start,
     /// When it is forgotten if no reply has come.
     deadline: Mono,
 }
@@ -194,7 +199,7 @@ impl Evictor {
         for _ in 0..MOVES_MAX {
             let Weight { keys, bytes } = self.expected;
             if keys >= pressure.keys && bytes >= pressure.bytes
-                || self.chosen.len() >= EVICTIONS_MAX
+                || self.window.is_full(self.chosen.len())
             {
                 return;
             }
@@ -235,7 +240,10 @@ impl Evictor {
                 let (call, left_ms) = delete(cx, consensus, key, level);
                 let deadline = now.plus_ms(2 * u64::from(left_ms));
                 self.expected.add(pages.weight);
-                self.deleting.insert(call, Deletion { token, bucket, record, pages, deadline });
+                let round_trip_ms = cx.latency.round_trips.longest_ms();
+                let start = self.window.start(now, self.deleting.len(), round_trip_ms);
+                self.deleting
+                    .insert(call, Deletion { token, bucket, record, pages, start, deadline });
             }
             Some((_, Lookup::Absent | Lookup::Unknown)) | None => return,
         }
@@ -246,7 +254,9 @@ impl Evictor {
     fn finish(&mut self, now: Mono, deletion: Deletion, reply: Option<&Reply>) {
         self.chosen.remove(&deletion.token);
         self.expected.subtract(deletion.record);
-        if matches!(reply, None | Some(Reply::Fault(_))) {
+        let has_failed = matches!(reply, None | Some(Reply::Fault(_)));
+        self.window.finish(deletion.start, now, !has_failed);
+        if has_failed {
             sometimes!("an eviction failed");
             self.expected.subtract(deletion.pages.weight);
             (self.resume, self.degraded_until) = (now.plus_ms(PAUSE_MS), now.plus_ms(DEGRADED_MS));
