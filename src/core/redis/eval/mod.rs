@@ -32,13 +32,13 @@ pub(crate) mod upload;
 use bytes::Bytes;
 
 use super::commands::{self, Command};
-use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade};
+use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade, run_too_long};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Read, Rejection};
 use crate::hash::Key;
-use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, RUN_BYTES_MAX};
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, RUN_BYTES_MAX, TURN_STEPS};
 use crate::time::Now;
 use cursor::Cursor;
 pub(crate) use keyspace::meter::Meter;
@@ -83,7 +83,12 @@ impl From<Fault> for Stop {
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
     keyspace.listed.listing.clone_from(&transaction.listing);
     keyspace.scope = transaction.scope.as_deref().cloned();
-    let result = run_statements(keyspace, transaction);
+    let result = if transaction.has_script && transaction.is_run() {
+        let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));
+        result.unwrap_or_else(|| Err(run_too_long()))
+    } else {
+        run_statements(keyspace, transaction)
+    };
     match keyspace.take_stop() {
         // Every command of the run would be repeated for each such key.
         Some(Stop::Missing(_)) if transaction.is_run() => {

@@ -223,6 +223,18 @@ fn one_run_finds_many_missing_keys_whatever_its_result() {
 }
 
 #[test]
+fn scripts_share_a_timeout_only_if_they_are_quick() {
+    for (loops, scripts, fits) in [(1_000, 8, true), (500_000, 8, false), (4_000_000, 1, true)] {
+        let mut transaction = script(&format!("for i = 1, {loops} do end"));
+        transaction.statements = vec![transaction.statements[0].clone(); scripts];
+        let mut keyspace = keyspace(&transaction);
+        let stop = run(&mut keyspace, &transaction).err();
+        assert_eq!(stop, (!fits).then(|| Stop::Aborted(run_too_long())), "{loops}");
+        assert!(scripts == 1 || (8_000..=TURN_STEPS).contains(&keyspace.steps()));
+    }
+}
+
+#[test]
 fn only_the_first_missing_key_must_lie_in_the_partition() {
     let add = |keys: [&'static str; 2]| {
         let mut transaction = script("");

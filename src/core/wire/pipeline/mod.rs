@@ -48,6 +48,7 @@ pub struct Pipeline {
     runs: BTreeMap<u64, runs::Run>,
     /// Cleared once a run with a script was aborted, usually for a key that it did not declare.
     scripts_share: bool,
+    script_limit: runs::ScriptLimit,
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
     unlocked: Option<Mode>,
@@ -105,6 +106,7 @@ impl Pipeline {
             locks: LockTable::default(),
             runs: BTreeMap::new(),
             scripts_share: true,
+            script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
             partitions: None,
             held_bytes: 0,

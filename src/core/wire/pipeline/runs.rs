@@ -5,8 +5,8 @@
 //! limits and gets its own error.
 //!
 //! The calls of a run start together, and the time that they waited before does not count. A run
-//! has no more scripts than the throttle has seen to finish quickly, so they do not use up each
-//! other's time.
+//! has no more scripts than the throttle has seen to finish quickly. If they turn out slower, the
+//! leader refuses the run after one turn's work, so a slow script runs alone with its own timeout.
 //!
 //! If the outcome of a run is unknown, so is that of every write in it, under one request id.
 //!
@@ -31,7 +31,7 @@ use crate::limits::RUN_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::transaction::Builder;
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, run_too_long};
 use crate::wire::call::reply_bytes;
 use crate::wire::call::sharing::{Role, Share};
 
@@ -41,10 +41,31 @@ const SHRINKING: usize = 4;
 /// The calls of a run, in ascending order.
 pub(super) type Run = Vec<(u64, Role)>;
 
+/// The most scripts in a run since one has taken too long, in sixteenths. It recovers slowly,
+/// because each such run is wasted work.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ScriptLimit(u64);
+
+impl ScriptLimit {
+    pub(super) const NONE: Self = Self(u64::MAX);
+    const SCALE: u64 = 16;
+
+    fn below(run: &Run) -> Self {
+        let scripts = run.iter().filter(|(_, role)| *role == Role::Script).count();
+        Self((scripts / SHRINKING) as u64 * Self::SCALE)
+    }
+
+    fn for_next_run(&mut self) -> u64 {
+        self.0 = self.0.saturating_add(1 + self.0 / (2 * Self::SCALE));
+        self.0 / Self::SCALE
+    }
+}
+
 impl Pipeline {
     /// The request of the run that begins with a runnable call. `None` if it must run alone.
     pub(super) fn start_run(&mut self, first: u64, scripts_max: u64) -> Option<Box<Request>> {
         let share = self.entry(first).share?;
+        let scripts_max = scripts_max.min(self.script_limit.for_next_run());
         let mut run = self.chain_from(first, share, scripts_max);
         run.truncate(self.first_to_stay_plain(&run).unwrap_or(run.len()));
         if run.len() < 2 {
@@ -165,9 +186,12 @@ impl Pipeline {
                 | Fault::BatchTooLarge { .. }
                 | Fault::ValueTooLarge { .. }
         );
-        let commands_max = run.len() / SHRINKING;
+        let (commands_max, is_too_long) = (run.len() / SHRINKING, *fault == run_too_long());
+        if is_too_long {
+            self.script_limit = ScriptLimit::below(run);
+        }
         for &(number, role) in run {
-            self.scripts_share &= !is_aborted || role != Role::Script;
+            self.scripts_share &= !is_aborted || is_too_long || role != Role::Script;
             let entry = self.entry(number);
             entry.is_in_run = false;
             entry.share = entry.share.filter(|_| is_aborted).map(|it| Share { commands_max, ..it });

@@ -34,6 +34,19 @@ impl Meter {
         if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
     }
 
+    /// Runs `work` with at most `steps` left. Returns `None` if it has needed more.
+    pub(in crate::redis::eval) fn within<T>(
+        &self,
+        steps: u64,
+        work: impl FnOnce() -> T,
+    ) -> Option<T> {
+        let withheld = TRANSACTION_STEPS_MAX.saturating_sub(self.steps() + steps);
+        self.set(self.steps() + withheld);
+        let (result, total) = (work(), self.steps());
+        self.set(total.min(TRANSACTION_STEPS_MAX).saturating_sub(withheld));
+        (total <= TRANSACTION_STEPS_MAX).then_some(result)
+    }
+
     /// Takes some work back, unless there has been too much already.
     pub(super) fn refund(&self, steps: u64) {
         if self.steps() <= TRANSACTION_STEPS_MAX {
