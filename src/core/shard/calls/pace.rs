@@ -44,7 +44,13 @@ pub(crate) enum Work {
     Vote,
     /// A request that may involve further nodes and disks.
     Write,
+    /// One partition's part of a scan or a count.
+    Page,
+    /// One round of a search.
+    Search,
 }
+
+const KINDS: usize = Work::Search as usize + 1;
 
 /// The recent delays of the nodes that have been slow or silent.
 #[derive(Debug, Default)]
@@ -52,13 +58,13 @@ pub(crate) struct Pace {
     nodes: BTreeMap<NodeId, NodePace>,
     own: Peak,
     /// The last answer of another node, for each kind of [`Work`].
-    latest: [Peak; 3],
+    latest: [Peak; KINDS],
 }
 
 #[derive(Debug, Default)]
 struct NodePace {
     /// One for each kind of [`Work`].
-    delays: [Peak; 3],
+    delays: [Peak; KINDS],
     /// When the newest request for a vote left that the node has answered.
     answered: Mono,
     /// The probes of the current interval, and its end.
@@ -139,14 +145,16 @@ impl Context<'_> {
     /// How long a node takes for this work at present, in milliseconds; 0 if it is prompt.
     pub(crate) fn delay_ms(&self, work: Work, node: NodeId) -> u64 {
         let (pace, now) = (&self.latency.pace, self.now.mono);
-        let [read, mut vote, write] =
-            pace.nodes.get(&node).map_or([0; 3], |it| it.delays.map(|peak| peak.get(now)));
+        let [read, mut vote, write, page, search] =
+            pace.nodes.get(&node).map_or([0; KINDS], |it| it.delays.map(|peak| peak.get(now)));
         if self.view.is_me(node) {
             // A disk that has stalled is no excuse.
             vote = if self.stalled_since().is_some() { 0 } else { vote.max(self.disk_wait_ms()) };
         }
         let delay_ms = match work {
             Work::Read => read,
+            Work::Page => page.max(read),
+            Work::Search => search.max(read),
             Work::Vote => vote,
             Work::Write => write.max(2 * vote).min(DELAY_MS_MAX),
         };
@@ -159,7 +167,7 @@ impl Context<'_> {
     }
 
     /// The same, unless the `other` node, which could do the work instead, is much faster.
-    pub(super) fn is_worth_awaiting(
+    pub(crate) fn is_worth_awaiting(
         &self,
         work: Work,
         (node, sent): (NodeId, Mono),

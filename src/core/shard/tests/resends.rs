@@ -1,8 +1,8 @@
 //! Nodes that are only busy are sent nothing twice, and those that stop are still replaced in time.
 
 use super::harness::world::{Faults, World, get, put};
-use crate::api::{Command, Consistency, Fault, Op, Reply, Request, RequestId, WriteContext};
-use crate::hash::Key;
+use crate::api::{Command, Consistency, Fault, Op, Reply, Request, RequestId, Scan, WriteContext};
+use crate::hash::{BucketId, Key, Token};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 const KEYS: usize = 200;
@@ -72,6 +72,23 @@ fn a_write_is_forwarded_once_to_a_busy_replica() {
 #[test]
 fn reads_do_not_fail_over_from_one_busy_replica_to_another() {
     assert_no_storm(5, 1_000, "other", |number| get(&key(number)));
+}
+
+#[test]
+fn scans_and_counts_do_not_fail_over_from_one_busy_replica_to_another() {
+    let (bucket, prefix, pattern) = (BucketId::default(), "".into(), "".into());
+    let scan = Scan { bucket, cursor: Token(0), limit: 10, prefix, pattern, values: false };
+    for op in [Op::Scan(scan), Op::Count { bucket }] {
+        let [idle, busy] = [0, 2_000].map(|cost_us| {
+            let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+            world.run();
+            world.sent.clear();
+            world.nodes[1..].iter_mut().for_each(|node| node.message_cost_us = cost_us);
+            burst(&mut world, |_| Request::new(op.clone()));
+            sent(&world, "other")
+        });
+        assert!(idle > 0 && 10 * busy <= 11 * idle, "{busy} when busy, and {idle} when idle");
+    }
 }
 
 #[test]

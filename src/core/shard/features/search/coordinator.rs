@@ -199,6 +199,7 @@ impl SearchOp {
     ) -> Next<Self> {
         let is_awaited = by.request_index == self.last_index && cx.view.is_me(by.from);
         let mut result = Ok(());
+        self.cover.time_answer(cx, by);
         match (&mut self.phase, answer) {
             (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
                 freshness.on_answer(by.from, clocks);
@@ -451,6 +452,7 @@ impl SearchOp {
         let Phase::Scatter(task, _) = &self.phase else { unreachable!("a round is under way") };
         let is_fresh = self.search.fresh || self.read.session.is_some();
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
+        self.cover.excuse_busy(cx);
         for assignment in self.cover.assign(cx.view, cx.now.mono, &mut self.last_index)? {
             let (partitions, prefixes) = (assignment.partitions, self.search.prefixes.clone());
             let selection = self.plan.selection.clone();

@@ -13,7 +13,7 @@ use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
 use crate::search::protocol::{Clocks, Refusal};
-use crate::shard::calls::{Responder, order};
+use crate::shard::calls::{Context, Responder, Work, order};
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 
@@ -41,6 +41,8 @@ pub(super) struct Cover {
     partitions: Vec<Progress>,
     /// The unanswered requests, by their index.
     requests: BTreeMap<usize, Outstanding>,
+    /// When each of them left. Abandoned ones stay, because a late answer shows the load.
+    sent: BTreeMap<usize, Mono>,
     /// Which replicas may search a partition.
     one: Demand,
     retry_at: Option<Mono>,
@@ -103,6 +105,7 @@ impl Cover {
             timing,
             partitions,
             requests: BTreeMap::new(),
+            sent: BTreeMap::new(),
             one: read.one(),
             retry_at: None,
             pause_ms: PAUSE_MS_MIN,
@@ -152,6 +155,28 @@ impl Cover {
 
     pub(super) fn wake(&self) -> Option<Mono> {
         self.requests.values().map(|request| request.due).chain(self.retry_at).min()
+    }
+
+    pub(super) fn time_answer(&mut self, cx: &mut Context<'_>, by: Responder) {
+        if let Some(sent) = self.sent.remove(&by.request_index) {
+            cx.time_answer(Work::Search, by.from, sent);
+        }
+    }
+
+    /// Gives more time to late nodes that are only busy. Half of it is kept for another node.
+    pub(super) fn excuse_busy(&mut self, cx: &Context<'_>) {
+        let now = cx.now.mono;
+        for (index, &sent) in &self.sent {
+            let Some(late) = self.requests.get(index).filter(|it| it.due <= now) else { continue };
+            let replicas = self.untried(cx.view, late.partitions[0]);
+            let other = replicas.into_iter().find(|&node| node != late.node);
+            if now.ms_since(sent) < self.timing.deadline.ms_since(now)
+                && !self.timing.settles_for_less(now)
+                && cx.is_worth_awaiting(Work::Search, (late.node, sent), other)
+            {
+                self.requests.get_mut(index).expect("it was just found").due = cx.recheck_at();
+            }
+        }
     }
 
     /// Records an answer. Returns whether it counts.
@@ -254,6 +279,7 @@ impl Cover {
                 }
             }
         }
+        self.sent.insert(request_index, now);
         let due = now.plus_ms(self.timing.reply_timeout_ms);
         self.requests
             .insert(request_index, Outstanding { node, partitions: partitions.clone(), due });

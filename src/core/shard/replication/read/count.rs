@@ -82,7 +82,7 @@ impl Operation for CountOp {
                 let response =
                     answer.map_or(CallState::Refused(Nack::Rebuilding), CallState::Answered);
                 let Some(query) = self.open.get_mut(&partition) else { return Some(self) };
-                query.record(by.from, response);
+                query.record(cx, by.from, response);
                 return self.advance_partitions(cx, vec![partition]);
             }
             Event::Answer(..) => return Some(self),
@@ -92,6 +92,10 @@ impl Operation for CountOp {
             Event::Timer => {
                 self.overdue_at = Patience::AnyReplica(self.consistency).ends(cx);
                 for partition in self.open.keys().copied().collect::<Vec<_>>() {
+                    if self.open[&partition].awaits_busy(cx) {
+                        self.overdue_at = cx.recheck_at();
+                        continue;
+                    }
                     self.silent.add(cx, &self.open[&partition].replicas);
                     self.ask_one(cx, partition);
                 }

@@ -3,7 +3,7 @@
 use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
-use crate::shard::calls::{CallState, Collector, Context, Patience, Responder, Stragglers};
+use crate::shard::calls::{CallState, Collector, Context, Patience, Responder, Stragglers, Work};
 use crate::shard::protocol::{Message, Seq};
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
@@ -43,9 +43,23 @@ impl<A> PartitionQuery<A> {
     }
 
     /// Records a replica's first response. Its call id names the partition, and not the call.
-    pub(super) fn record(&mut self, from: NodeId, response: CallState<A>) -> bool {
+    pub(super) fn record(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        response: CallState<A>,
+    ) -> bool {
         let Some(request_index) = self.replicas.index_of(from) else { return false };
-        self.replicas.record(Responder { request_index, from }, response)
+        let is_first = self.replicas.record(Responder { request_index, from }, response);
+        if is_first {
+            cx.time_answer(Work::Page, from, self.replicas[request_index].sent);
+        }
+        is_first
+    }
+
+    /// Whether load explains the silence of a replica, so that asking another would not help.
+    pub(super) fn awaits_busy(&self, cx: &Context<'_>) -> bool {
+        self.replicas.awaits_busy(cx, Work::Page)
     }
 
     pub(super) fn quorum<'a>(&'a self, view: &'a ShardView) -> Quorum<'a> {

@@ -95,7 +95,7 @@ impl Operation for ScanOp {
                 let page =
                     CallState::of(refusal, ReplicaPage { items, known: known.bases(), next });
                 let range = self.ranges.iter_mut().find(|it| it.index() == by.request_index);
-                if !range.is_some_and(|range| range.query.record(by.from, page)) {
+                if !range.is_some_and(|range| range.query.record(cx, by.from, page)) {
                     return Some(self);
                 }
             }
@@ -188,8 +188,12 @@ impl ScanOp {
     /// Asks additional replicas in place of silent ones.
     fn replace_silent(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        for range in self.ranges.iter().filter(|range| range.query.replicas.is_overdue(now)) {
-            self.silent.add(cx, &range.query.replicas);
+        for range in self.ranges.iter_mut().filter(|range| range.query.replicas.is_overdue(now)) {
+            if range.query.awaits_busy(cx) {
+                range.query.replicas.postpone(cx);
+            } else {
+                self.silent.add(cx, &range.query.replicas);
+            }
         }
         for index in 0..self.ranges.len() {
             let replicas = &self.ranges[index].query.replicas;
