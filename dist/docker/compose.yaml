@@ -15,7 +15,7 @@ x-node: &node
     setup:
       condition: service_completed_successfully
   healthcheck:
-    test: [CMD, peerage, status, --check, --token-file, /etc/peerage/admin.token]
+    test: [CMD, peerage, status, --check, --ready, --token-file, /etc/peerage/admin.token]
     interval: 5s
     start_period: 1m
 

@@ -40,7 +40,8 @@ static MEMBER_COLUMNS: [&str; 14] = [
 Examples:
   peerage status
   peerage status --addr 127.0.0.1:6381 -o json   that node's raw reply
-  peerage status --check                         for scripts and container health checks
+  peerage status --check                         for scripts and monitoring
+  peerage status --check --ready                 for container health checks
 
 Shows the cluster as one node sees it; query another node to compare. It counts the copies that
 are complete and can be reached, and shows the progress of a ring change.")]
@@ -48,6 +49,9 @@ pub(crate) struct Status {
     /// Print one sentence, and exit with 1 if the node is not ready or some requests would fail
     #[arg(long)]
     check: bool,
+    /// With --check, pass while the node is ready, even if some requests would fail
+    #[arg(long, requires = "check")]
+    ready: bool,
     /// With --check, also exit with 1 if any site has no majority of its own or cannot be reached
     #[arg(long, requires = "check")]
     all_sites: bool,
@@ -124,7 +128,7 @@ impl Status {
         if !answer.claim("ready") {
             return Err(Failure::Failed(format!("not ready: {summary}")));
         }
-        if answer.text("failure").is_some() {
+        if !self.ready && answer.text("failure").is_some() {
             return Err(Failure::Failed(format!("degraded: {summary}")));
         }
         let outages = answer.text("site_outages").unwrap_or_default();

@@ -4,7 +4,7 @@
 //! A failure makes the node unready, unless a load balancer would do harm by avoiding the node. So
 //! it stays ready while replicas are full, because it serves the deletes that make room. It also
 //! does if a failure concerns only one bucket's own level, a conversion of another bucket than
-//! `default` that is making progress, or the logs in a cluster whose default level is `local`.
+//! `default`, or the logs in a cluster whose default level is `local`.
 
 use std::collections::BTreeMap;
 
@@ -147,14 +147,14 @@ impl Evidence<'_> {
             return Some(Failure::new(&requests, &self.describe(shortage), false));
         }
         let lacks_member = self.layout.roles.keys().any(|&node| !self.view.reaches(node));
-        let (reason, is_held_up) = match self.layout.conversion(id) {
+        let reason = match self.layout.conversion(id) {
             Some(_) if lacks_member || self.conditions.values().any(|it| it.is_sick()) => {
-                ("a conversion has paused the bucket and waits for a node", true)
+                "a conversion has paused the bucket and waits for a node"
             }
-            Some(_) => ("a conversion has paused the bucket", false),
-            None => ("a change of policy has closed the bucket", false),
+            Some(_) => "a conversion has paused the bucket",
+            None => "a change of policy has closed the bucket",
         };
-        Some(Failure::new(&requests, reason, is_held_up || id == BucketId::default()))
+        Some(Failure::new(&requests, reason, id == BucketId::default()))
     }
 
     fn describe(&self, shortage: Shortage) -> String {
