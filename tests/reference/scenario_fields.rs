@@ -59,7 +59,8 @@ fn settings(page: &mut Page) {
         let rows = table.match_indices(&start).map(|(offset, _)| {
             let row = &table[offset + start.len()..];
             let (name, slot) = (identifier(row), between(row, "Slot::", ")"));
-            let kind = identifier(slot);
+            // A cost of zero is an amount, while an interval of zero means never.
+            let kind = if name.ends_with("_cost") { "Cost" } else { identifier(slot) };
             let fields = slot.split("&mut o.").skip(1).map(|it| it.trim_end_matches(", "));
             let default: Vec<_> = fields.map(|path| value(kind, &defaults[path])).collect();
             let older = renamed.chunks(2).find(|pair| pair[1] == name);
@@ -106,7 +107,7 @@ fn value(kind: &str, raw: &str) -> String {
         [(1, "us"), (1_000, "ms"), (1_000_000, "s"), (60_000_000, "min"), (3_600_000_000, "h")];
     match (kind, raw.parse()) {
         ("Time", Ok(0)) => "never".into(),
-        ("Time" | "Times", Ok(us)) => quantity(us, &units),
+        ("Time" | "Times", Ok(us)) | ("Cost", Ok(us @ 1..)) => quantity(us, &units),
         ("Jump", Ok(ms)) => quantity(ms * 1_000, &units),
         ("Probability", Ok(millionths @ 1..)) => format!("0.{millionths:06}"),
         (_, Ok(u64::MAX)) => "unlimited".into(),
