@@ -244,6 +244,16 @@ impl Worker {
         self.store.budget.wal = bytes;
     }
 
+    /// Counts memory that the queues to other nodes take against the caches of this store.
+    pub fn set_link_memory(&mut self, bytes: usize) {
+        self.store.budget.links = bytes;
+    }
+
+    /// Tells the shard which members report a full disk or full memory.
+    pub fn set_full_members(&mut self, nodes: BTreeSet<NodeId>) {
+        self.shard.set_full_members(nodes);
+    }
+
     /// The memory that the store cannot give up, in thousandths of its budget, and whether it
     /// refuses new values for lack of memory.
     pub fn memory_fill(&self) -> (usize, bool) {

@@ -20,7 +20,6 @@ use peerage_core::time::Mono;
 use peerage_core::wire::{Condition, Conditions, GaugesExt, peer};
 use tokio::time::{Duration, sleep};
 
-use super::os::process;
 use super::shared::Shared;
 use super::threads::shard::Mail;
 use crate::log_target::log;
@@ -138,17 +137,22 @@ impl Watchdog {
 
 /// Reviews the node's health a few times a second, forever.
 pub(super) async fn watch(shared: Arc<Shared>) {
-    let mut told = BTreeSet::new();
+    let (mut told, mut told_full) = (BTreeSet::new(), BTreeSet::new());
     loop {
         review(&shared);
-        let sick = exchange(&shared);
+        let (sick, full) = exchange(&shared);
+        if full != told_full {
+            for mailbox in &shared.shards {
+                mailbox.post(Mail::Full(full.clone()), 0);
+            }
+            told_full = full;
+        }
         if sick != told {
             for mailbox in &shared.shards {
                 mailbox.post(Mail::Sick(sick.clone()), 0);
             }
             told = sick;
         }
-        shared.stats.gauges.set_process(process::sample(&shared.config.data_dir));
         // A compaction may have freed memory, which an idle shard would not notice.
         for (shard, mailbox) in shared.health.shards.iter().zip(&shared.shards) {
             if shard.is_out_of_memory.load(Relaxed) {
@@ -202,8 +206,8 @@ fn current_conditions(shared: &Shared) -> Conditions {
 }
 
 /// Sends the node's conditions over each link that has not carried them, and collects the peers'.
-/// Returns the members that are sick.
-fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
+/// Returns the members that are sick, and those that are full.
+fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let own = shared.stats.gauges.conditions();
     let may_send = shared.view.borrow().layout.as_ref().is_some_and(|it| it.has_level_3());
     let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
@@ -219,9 +223,11 @@ fn exchange(shared: &Shared) -> BTreeSet<NodeId> {
         let all = links.map(|link| (link.node, Conditions(link.conditions_received.load(Relaxed))));
         all.filter(|(_, conditions)| conditions.0 != 0).collect()
     });
+    let is_full = |it: &Conditions| it.has(Condition::DiskFull) || it.has(Condition::OutOfMemory);
+    let full = reported.iter().filter(|it| is_full(it.1)).map(|it| *it.0).collect();
     let all = reported.clone().into_iter().chain([(shared.view.borrow().me, own)]);
     shared.stats.gauges.set_member_conditions(reported);
-    all.filter(|it| it.1.is_sick()).map(|it| it.0).collect()
+    (all.filter(|it| it.1.is_sick()).map(|it| it.0).collect(), full)
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@
 //! * request ids, results for retries, cached scripts and the list of hints, within their limits;
 //! * the search index, up to half; together with the previous item at most two thirds are counted;
 //! * writes on their way to disk;
-//! * value caches, which get a quarter, and at most half of what the rest leaves.
+//! * value caches, which get a quarter, and at most half of what the rest leaves;
+//! * in place of cached values, the queues to the disk and to other nodes.
 //!
 //! Outside the budget a node uses about 10 MB for threads, up to one segment during compaction, and
 //! up to 5 % of the budget (at least 6 MB) for recent writes that another replica may lack.
@@ -21,6 +22,7 @@
 //! a TTL, and about four segments. A deleted key counts until compaction has dropped its tombstone.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use peerage_core::config::Config;
@@ -30,6 +32,7 @@ use peerage_core::limits::{
 use peerage_core::shard::ShardId;
 
 use super::os::cgroup;
+use super::peer::queue::LinkMemory;
 use crate::log_target::log;
 
 /// The assumed memory size if the system does not report one, in bytes.
@@ -62,6 +65,8 @@ pub(crate) struct Memory {
     taken: Vec<(AtomicUsize, AtomicUsize)>,
     /// The filters and bitmaps of the log. Each store counts a part of them as its own.
     pub(crate) wal: AtomicUsize,
+    /// The same for the queues to other nodes.
+    pub(crate) links: Arc<LinkMemory>,
     /// Whether a large request is arriving beyond the budget of client buffers. Only one may.
     pub(crate) is_overdrawn: AtomicBool,
 }
@@ -136,7 +141,14 @@ impl Budget {
 impl Memory {
     pub(crate) fn new(budget: Budget, shards: u16) -> Self {
         let taken = (0..shards).map(|_| Default::default()).collect();
-        Self { budget, taken, wal: AtomicUsize::new(0), is_overdrawn: AtomicBool::new(false) }
+        let links = Arc::new(LinkMemory::new(budget.total));
+        Self {
+            budget,
+            taken,
+            links,
+            wal: AtomicUsize::new(0),
+            is_overdrawn: AtomicBool::new(false),
+        }
     }
 
     /// Publishes the memory use of a shard's store.

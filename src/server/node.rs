@@ -730,6 +730,7 @@ fn share(
     Shared {
         host: addresses.host.clone(),
         advertised_port: addresses.client_port,
+        overdrafts: std::sync::Mutex::default(),
         advertised_cluster_port: addresses.cluster_port,
         config,
         name,

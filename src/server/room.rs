@@ -1,25 +1,35 @@
-//! Measures how much more this node can store, for the plans of ring changes.
+//! Measures how much more this node can store, for INFO and the plans of ring changes.
 
 use std::rc::Rc;
 
 use peerage_core::cluster::ClusterExt;
 use peerage_core::cluster::ring::{Footprint, Room};
+use peerage_core::limits::SWEEP_MS;
 use peerage_core::store::reserve_bytes;
 use peerage_core::wire::GaugesExt;
+use rustix::fs::{StatVfs, statvfs};
+use tokio::task::spawn_blocking;
 use tokio::time::{Duration, sleep};
 
+use super::os::process;
 use super::shared::Shared;
 use super::threads::control::Control;
 
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_millis(SWEEP_MS);
 /// The active and the spare segment, whose space no compaction frees.
 const OPEN_SEGMENTS: u64 = 2;
 
 /// Tells the control plane whenever the room has changed, forever.
 pub(super) async fn watch(control: Rc<Control>) {
     let mut told: Option<Room> = None;
+    let shared = &control.shared;
+    shared.stats.gauges.set_process(process::sample(None));
     loop {
-        if let Some(room) = measure(&control.shared)
+        // A file system that hangs must not stop the control plane.
+        let folder = shared.config.data_dir.clone();
+        let disk = spawn_blocking(move || statvfs(&folder).ok()).await.ok().flatten();
+        shared.stats.gauges.set_process(process::sample(disk.as_ref()));
+        if let Some(room) = disk.map(|disk| measure(shared, &disk))
             && told.is_none_or(|told| told.differs_from(&room))
         {
             told = Some(room);
@@ -29,9 +39,8 @@ pub(super) async fn watch(control: Rc<Control>) {
     }
 }
 
-fn measure(shared: &Shared) -> Option<Room> {
+fn measure(shared: &Shared, disk: &StatVfs) -> Room {
     let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget);
-    let disk = rustix::fs::statvfs(&shared.config.data_dir).ok()?;
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
     let segment = budget.segment_bytes(shared.config.segment_bytes);
     let live = gauges.figure("storage_live_bytes");
@@ -41,11 +50,11 @@ fn measure(shared: &Shared) -> Option<Room> {
     let stores = budget.stores as u64;
     let memory = stores / 1_000 * shared.health.fill_per_mille();
     let unless = |full: &str, bytes| if gauges.figure(full) > 0 { 0 } else { bytes };
-    Some(Room {
+    Room {
         used: Footprint { disk_bytes: live, memory_bytes: memory },
         free: Footprint {
             disk_bytes: unless("storage_full", usable),
             memory_bytes: unless("memory_full", stores.saturating_sub(memory)),
         },
-    })
+    }
 }

@@ -11,7 +11,7 @@ use peerage_core::shard::{Divergence, Message, ShardId};
 use peerage_core::store::WalStatus;
 use peerage_core::time::Now;
 use peerage_core::wire::stats::Histogram;
-use peerage_core::wire::{Facts, Gauges, GaugesExt};
+use peerage_core::wire::{Facts, Gauges, GaugesExt, Overdrafts};
 use tokio::sync::watch;
 
 use super::client::admission::Admission;
@@ -76,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) loads: Vec<AtomicUsize>,
     pub(crate) wal: WalQueue,
     pub(crate) memory: Memory,
+    pub(crate) overdrafts: Mutex<Overdrafts>,
     pub(crate) control: Mailbox<ControlMail>,
     pub(crate) readers: Readers,
     pub(crate) index: IndexQueue,

@@ -64,7 +64,7 @@ pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;
 use stats::{Answered, CommandId, RequestCounters};
-pub use throttle::{Demand, Permit, Throttle, ThrottleCounts, Verdict};
+pub use throttle::{Demand, Overdrafts, Permit, Throttle, ThrottleCounts, Verdict};
 
 /// The protocol side of one client connection.
 #[derive(Debug)]
@@ -166,7 +166,7 @@ impl Connection {
         let mut call = self.next_call(now, buffer);
         if let Some(call) = &mut call {
             call.decoded_at = now;
-            call.timeline.work = diagnostics::Work::of(call.requests());
+            call.timeline.work = diagnostics::Work::of(call);
             self.last = Some((call.command, now));
             self.session.note_call();
             self.sample(call, now);

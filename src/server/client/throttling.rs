@@ -3,6 +3,8 @@
 //! The throttle knows a connection by its slab slot, and a request of another thread by its number
 //! above those.
 
+use std::sync::PoisonError;
+
 use peerage_core::api::{Reply, Request};
 use peerage_core::shard::Input;
 use peerage_core::time::{Mono, Now};
@@ -19,6 +21,9 @@ impl Shell {
     /// Lets waiting clients start their requests, as far as there is room.
     pub(crate) fn give_turns(&self, now: Now) {
         loop {
+            if self.throttle.borrow().needs_overdrafts(now.mono) {
+                self.update_claims(now.mono);
+            }
             let Some(sender) = self.throttle.borrow_mut().next_turn(now) else { break };
             let number = u32::try_from(sender % FIRST_LOCAL_SENDER).expect("32 bits are left");
             if sender < FIRST_LOCAL_SENDER {
@@ -31,12 +36,21 @@ impl Shell {
         self.shared.stats.shards[usize::from(self.id.0)].publish_throttle(&self.throttle.borrow());
     }
 
+    fn update_claims(&self, now: Mono) {
+        let mut node = self.shared.overdrafts.lock().unwrap_or_else(PoisonError::into_inner);
+        let woken = self.throttle.borrow_mut().update_claims(&mut node, self.id, now);
+        drop(node);
+        for shard in woken {
+            self.shared.shards[usize::from(shard.0)].ring();
+        }
+    }
+
     /// Takes a request of another thread.
     pub(crate) fn on_local(&self, now: Mono, request: Box<Request>, sender: ReplySender) {
         // Clients that send and hang up must not pile up requests.
-        for number in self.local.borrow_mut().drop_abandoned() {
-            self.throttle.borrow_mut().forget(FIRST_LOCAL_SENDER + u64::from(number));
-        }
+        let abandoned = self.local.borrow_mut().drop_abandoned();
+        let senders = abandoned.into_iter().map(|number| FIRST_LOCAL_SENDER + u64::from(number));
+        self.throttle.borrow_mut().forget_all(senders);
         let number = self.local.borrow_mut().add(sender);
         self.start_local(now, number, request);
     }

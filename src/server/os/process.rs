@@ -5,8 +5,7 @@ use peerage_core::wire::Process;
 /// The unit of CPU times in `/proc`, which is the same on all common architectures.
 const TICK_MS: u64 = 10;
 
-pub(crate) fn sample(data_dir: &std::path::Path) -> Process {
-    let disk = rustix::fs::statvfs(data_dir).ok();
+pub(crate) fn sample(disk: Option<&rustix::fs::StatVfs>) -> Process {
     Process {
         disk_free_bytes: disk.map(|it| it.f_bavail.saturating_mul(it.f_frsize)),
         id: Some(std::process::id()),

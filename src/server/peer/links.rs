@@ -316,6 +316,7 @@ impl Link {
     ) -> bool {
         let Some(frames) = self.prepare(frames) else { return false };
         let mut queue = self.queue();
+        queue.count_in(&shared.memory.links);
         if !queue.has_room(now, shared.memory.budget.total) {
             return false;
         }

@@ -8,7 +8,7 @@ pub(super) mod links;
 pub(super) mod locations;
 pub(super) mod pending;
 pub(super) mod publications;
-mod queue;
+pub(super) mod queue;
 pub(super) mod seeds;
 mod transport;
 

@@ -3,8 +3,13 @@
 //! A long queue holds back the node's clients, so a peer that keeps up loses nothing. The age of
 //! the oldest frame tells such a peer from a slow or dead one, which holds back nobody and loses
 //! what does not fit. Control frames pass the data, and have a bound of their own.
+//!
+//! All queues of a node also share an allowance of memory. As that runs out, shorter queues hold
+//! back clients, and those of slow peers stop growing, the longest first.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use peerage_core::limits::{
@@ -17,6 +22,10 @@ use peerage_core::time::Mono;
 const MEMORY_SHARE: usize = 32;
 /// One write takes no further chunk beyond so many bytes.
 const WRITE_BYTES: usize = 256 * 1024;
+/// The allowance is 1/`ALLOWANCE_SHARE` of the memory budget, but enough for one full queue.
+const ALLOWANCE_SHARE: usize = 8;
+/// Queues are counted in whole units of so many bytes, so short ones touch no shared counter.
+const UNIT_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
@@ -28,9 +37,40 @@ pub(super) struct Queue {
     /// The chunks that the writer has taken: their size, and the time of their oldest data.
     writing_bytes: usize,
     writing_since: Option<Mono>,
+    /// The node's total, and this queue's part of it.
+    memory: Option<Arc<LinkMemory>>,
+    counted_bytes: usize,
+}
+
+/// The memory of all queues of a node, in bytes.
+#[derive(Debug)]
+pub(crate) struct LinkMemory {
+    used: AtomicUsize,
+    allowance: usize,
+}
+
+impl LinkMemory {
+    pub(crate) fn new(budget_bytes: usize) -> Self {
+        let allowance = LINK_QUEUE_BYTES_MAX.max(budget_bytes / ALLOWANCE_SHARE);
+        Self { used: AtomicUsize::new(0), allowance }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+}
+
+impl Drop for Queue {
+    fn drop(&mut self) {
+        self.count(0);
+    }
 }
 
 impl Queue {
+    pub(super) fn count_in(&mut self, memory: &Arc<LinkMemory>) {
+        self.memory.get_or_insert_with(|| Arc::clone(memory));
+    }
+
     /// The bytes that the socket has not taken yet.
     pub(super) fn bytes(&self) -> usize {
         self.control_bytes + self.data_bytes + self.writing_bytes
@@ -48,6 +88,9 @@ impl Queue {
 
     /// Whether it takes more data, on a node with this memory budget.
     pub(super) fn has_room(&self, now: Mono, memory_bytes: usize) -> bool {
+        if self.exceeds_share(1) && self.age_ms(now) >= BACKPRESSURE_MS_MAX {
+            return false;
+        }
         let burst_bytes =
             || (memory_bytes / MEMORY_SHARE).clamp(2 * LINK_QUEUE_BYTES_MAX, LINK_BURST_BYTES_MAX);
         self.bytes() < LINK_QUEUE_BYTES_MAX
@@ -57,10 +100,11 @@ impl Queue {
     pub(super) fn push_data(&mut self, now: Mono, frames: Bytes) {
         self.data_bytes += frames.len();
         self.data.push_back((now, frames));
+        self.count(self.bytes());
     }
 
     pub(super) fn is_long(&self) -> bool {
-        self.bytes() > LINK_BACKPRESSURE_BYTES
+        self.bytes() > LINK_BACKPRESSURE_BYTES || self.exceeds_share(2)
     }
 
     /// Whether clients should wait for this link.
@@ -81,6 +125,26 @@ impl Queue {
             self.writing_bytes += chunk.len();
             chunks.push(chunk);
         }
+        self.count(self.bytes());
+    }
+
+    fn count(&mut self, bytes: usize) {
+        let bytes = bytes - bytes % UNIT_BYTES;
+        if bytes != self.counted_bytes
+            && let Some(memory) = &self.memory
+        {
+            memory.used.fetch_add(bytes, Relaxed);
+            memory.used.fetch_sub(std::mem::replace(&mut self.counted_bytes, bytes), Relaxed);
+        }
+    }
+
+    /// Whether `times` its size is more than all queues leave of twice the allowance. So one queue
+    /// can take the allowance, and any number of them twice as much, while short ones keep room.
+    fn exceeds_share(&self, times: usize) -> bool {
+        self.counted_bytes > 0
+            && self.memory.as_ref().is_some_and(|memory| {
+                times * self.counted_bytes + memory.bytes() >= 2 * memory.allowance
+            })
     }
 
     fn age_ms(&self, now: Mono) -> u64 {
@@ -115,6 +179,26 @@ mod tests {
         let (queue, soon) = (holding(LINK_QUEUE_BYTES_MAX), START.plus_ms(BACKPRESSURE_MS_MAX));
         assert!(!queue.pushes_back(soon) && queue.has_room(soon, 0));
         assert!(!queue.has_room(START.plus_ms(WRITE_TIMEOUT_MS.into()), usize::MAX));
+    }
+
+    #[test]
+    fn slow_peers_share_an_allowance_and_leave_room_for_a_healthy_one() {
+        let (memory, late) = (Arc::new(LinkMemory::new(0)), START.plus_ms(BACKPRESSURE_MS_MAX));
+        let (mut queues, chunk) = ([0; 9].map(holding), Bytes::from(vec![0; UNIT_BYTES]));
+        let [healthy, slow @ ..] = &mut queues;
+        for _ in 0..LINK_QUEUE_BYTES_MAX / UNIT_BYTES {
+            for queue in slow.iter_mut().filter(|queue| queue.has_room(late, 0)) {
+                queue.count_in(&memory);
+                queue.push_data(START, chunk.clone());
+            }
+        }
+        assert_eq!(memory.bytes(), slow.iter().map(Queue::bytes).sum::<usize>());
+        assert!((memory.allowance..2 * memory.allowance).contains(&memory.bytes()));
+        healthy.count_in(&memory);
+        healthy.push_data(late, vec![0; LINK_BACKPRESSURE_BYTES / 2].into());
+        assert!(healthy.has_room(late, 0) && healthy.pushes_back(late));
+        drop(queues);
+        assert_eq!(memory.bytes(), 0);
     }
 
     #[test]

@@ -72,6 +72,8 @@ pub(crate) enum Mail {
     RoundTrips(RoundTrips),
     /// See [`Input::Sick`].
     Sick(BTreeSet<NodeId>),
+    /// The members whose disk or memory is full.
+    Full(BTreeSet<NodeId>),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
     Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
@@ -162,7 +164,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         kept: Rc::default(),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
         line: WaitQueue::default(),
-        throttle: RefCell::default(),
+        throttle: RefCell::new(Throttle::new(shared.shards.len())),
         detached_permits: RefCell::default(),
         inline_fsync: InlineFsync::default(),
         stopping: RefCell::default(),
@@ -302,6 +304,7 @@ impl Shell {
     fn publish_health(&self, now: Mono, worker: &mut Worker) {
         let shared = &self.shared;
         worker.set_log_memory(shared.memory.wal.load(Ordering::Relaxed) / shared.shards.len());
+        worker.set_link_memory(shared.memory.links.bytes() / shared.shards.len());
         shared.memory.set_store(self.id, worker.memory_bytes());
         shared.memory.set_clients(self.id, self.kept.get());
         shared.health.on_alive(self.id, now);
@@ -357,6 +360,7 @@ impl Shell {
             Mail::ClockRange(range) => worker.report_clocks(range),
             Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
             Mail::Sick(nodes) => self.inbox.borrow_mut().push_back(Input::Sick(nodes)),
+            Mail::Full(nodes) => worker.set_full_members(nodes),
             Mail::Stop(waiting) => {
                 worker.begin_stop();
                 self.stopping.replace(Some(waiting));

@@ -28,7 +28,8 @@ use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{
-    Admitted, Connection, Facts, Gauges, GaugesExt, Permit, Pipeline, RequestSlot, Throttle,
+    Admitted, Connection, Facts, Gauges, GaugesExt, Overdrafts, Permit, Pipeline, RequestSlot,
+    Throttle,
 };
 
 use super::Place;
@@ -129,6 +130,7 @@ struct Running {
     ready: Vec<(NodeId, cluster::Message)>,
     control_durable: Seq,
     lanes: Vec<Lane>,
+    overdrafts: Overdrafts,
     index: IndexHost,
     view: Option<Arc<View>>,
     me: NodeId,
@@ -311,7 +313,7 @@ impl Process {
         for (ticket, reply) in turn.replies.drain(..) {
             running.on_reply(now, ticket, reply, &self.setup, out);
         }
-        while let Some(sender) = running.lanes[usize::from(shard)].throttle.next_turn(now) {
+        while let Some(sender) = running.next_turn(ShardId(shard), now) {
             let client = usize::try_from(sender).expect("a sender is a client");
             running.serve(now, client, &self.setup, out);
         }
@@ -666,11 +668,12 @@ impl Process {
             shard.set_content_check_pause_ms(setup.content_check_ms);
             shard.set_journal_bytes(setup.journal_bytes);
             shard.set_evictable_keys_max(setup.evictable_keys_max);
-            Lane::new(Worker::new(shard, recovered.store).observed())
+            Lane::new(Worker::new(shard, recovered.store).observed(), setup.log.shards.into())
         });
         let mut running = Running {
             cluster,
             control_due: None,
+            overdrafts: Overdrafts::default(),
             output: cluster::Output::default(),
             held: HeldBack::default(),
             ready: Vec::new(),
@@ -695,10 +698,10 @@ impl Process {
 }
 
 impl Lane {
-    fn new(worker: Worker) -> Self {
+    fn new(worker: Worker, shards: usize) -> Self {
         let due = worker.deadline();
         let (inbox, taken) = (VecDeque::new(), VecDeque::new());
-        let (throttle, permits) = (Throttle::default(), BTreeMap::new());
+        let (throttle, permits) = (Throttle::new(shards), BTreeMap::new());
         Self { worker, throttle, permits, inbox, busy_until_us: 0, taken, durable: Seq(0), due }
     }
 
@@ -716,6 +719,15 @@ impl Lane {
 }
 
 impl Running {
+    /// The next client of a shard that may start a request.
+    fn next_turn(&mut self, shard: ShardId, now: Now) -> Option<u64> {
+        let throttle = &mut self.lanes[usize::from(shard.0)].throttle;
+        if throttle.needs_overdrafts(now.mono) {
+            throttle.update_claims(&mut self.overdrafts, shard, now.mono);
+        }
+        throttle.next_turn(now)
+    }
+
     /// Runs one step of the control plane and handles its output.
     fn control(
         &mut self,

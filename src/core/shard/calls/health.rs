@@ -117,6 +117,14 @@ impl Context<'_> {
         bytes > limit && (self.is(Condition::Stalled) || bytes > limit + BATCHES_BYTES_MAX)
     }
 
+    /// Whether more than `limit` bytes are not durable, or the disk hangs and they outgrow their
+    /// share of memory.
+    #[inline]
+    pub(crate) fn has_backlog_above(&self, limit: usize) -> bool {
+        let bytes = self.table.undurable_bytes();
+        bytes > limit || bytes > self.memory.undurable_bytes() && self.is(Condition::Stalled)
+    }
+
     /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.
     pub(crate) fn check_disk(&self, quorum: Quorum<'_>) -> Result<(), Fault> {
         let Some(condition) = self.reason_to_avoid(Duty::LeadWrite) else { return Ok(()) };
@@ -144,7 +152,7 @@ impl Context<'_> {
             .is_some_and(|it| it.clock().newest_log_actor().is_some());
         let draws = (cause == Cause::Comparison && has_log
             || cause == Cause::Sync && items.iter().all(is_of_log))
-            && self.is_needed_for(Quorum::majority(self.view.replicas(id)))
+            && self.is_needed_by_log(id)
             && used <= self.health.reserve_bytes
             && !planted(ExtraBug::FullReplicaStaysBehind);
         if draws {
@@ -152,6 +160,20 @@ impl Context<'_> {
             self.health.reserve_used = used;
         }
         draws
+    }
+
+    /// Whether a set of voters that includes this node has no majority of others that can catch up.
+    pub(crate) fn is_needed_by_log(&self, id: PartitionId) -> bool {
+        let view = &self.view;
+        let is_able = |node| {
+            !view.is_me(node)
+                && view.reaches(node)
+                && !view.full.contains(&node)
+                && !view.sick.contains(&node)
+        };
+        [view.replicas(id)].into_iter().chain(view.joint_replicas(id)).any(|set| {
+            set.iter().any(|&node| view.is_me(node)) && !Quorum::majority(set).is_met(is_able)
+        })
     }
 
     /// Whether the other reachable replicas are too few for a quorum.

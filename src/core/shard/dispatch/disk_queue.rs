@@ -23,9 +23,9 @@ use crate::time::Mono;
 
 /// Writes wait above so many undurable bytes. The rest is left for the consensus logs.
 const UNDURABLE_BYTES: usize = UNDURABLE_BYTES_MAX / 4 * 3;
-/// The undurable puts and this queue each take at most 1/`MEMORY_SHARE` of the shard's budget.
+/// This queue takes at most 1/`MEMORY_SHARE` of the shard's budget.
 const MEMORY_SHARE: usize = 4;
-/// Each may take so many bytes, however small that budget is.
+/// It may take so many bytes, however small that budget is.
 const BYTES_MIN: usize = 1024 * 1024;
 /// Links pause once 1/`PAUSE_SHARE` of the queue is used.
 const PAUSE_SHARE: usize = 4;
@@ -74,7 +74,7 @@ pub(crate) struct DiskQueue {
 #[inline]
 pub(super) fn has_room(cx: &Context<'_>) -> bool {
     let bytes = cx.table.undurable_bytes();
-    bytes <= BYTES_MIN || bytes <= UNDURABLE_BYTES.min(cx.memory.0 / MEMORY_SHARE)
+    bytes <= BYTES_MIN || bytes <= UNDURABLE_BYTES.min(cx.memory.undurable_bytes())
 }
 
 fn capacity(memory_bytes: usize) -> usize {
@@ -129,6 +129,10 @@ impl DiskQueue {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.bytes == 0
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The cost of a request, if it has to wait.

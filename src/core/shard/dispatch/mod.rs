@@ -254,7 +254,12 @@ impl Shard {
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();
-        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered }
+        let queued = self.features.disk_queue.memory_bytes();
+        MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered, queued }
+    }
+
+    pub(crate) fn set_full_members(&mut self, nodes: BTreeSet<NodeId>) {
+        self.shared.view.full = nodes;
     }
 
     /// Takes what the control plane knows about this node's clock.

@@ -20,6 +20,10 @@ const SNAPSHOTS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
 const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
+const UNDURABLE_SHARE: usize = 8;
+
+/// So many bytes may be on their way to the disk, however small the budget is.
+const UNDURABLE_BYTES_MIN: usize = 1024 * 1024;
 
 /// The memory budget of one shard and its table, in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,8 @@ pub(crate) struct MemoryUse {
     pub(crate) schedule: usize,
     /// Request ids, results for retries, cached scripts, the journal and the list of hints.
     pub(crate) remembered: usize,
+    /// The writes that wait for the disk.
+    pub(crate) queued: usize,
 }
 
 impl Default for MemoryBudget {
@@ -59,6 +65,13 @@ impl MemoryBudget {
     /// The bytes that snapshots may take. They are not charged, so that they fail no write.
     pub(crate) fn snapshot_bytes(self) -> usize {
         SNAPSHOT_BYTES_MAX.min(self.0 / SNAPSHOTS_SHARE)
+    }
+
+    /// The bytes of puts that may be undurable. Each takes about three times its size: as a
+    /// value, in its batch and in the WAL's group.
+    #[inline]
+    pub(crate) fn undurable_bytes(self) -> usize {
+        UNDURABLE_BYTES_MIN.max(self.0 / UNDURABLE_SHARE)
     }
 
     /// The bytes that the list of hints may take.

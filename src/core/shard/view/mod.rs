@@ -29,6 +29,8 @@ pub(crate) struct ShardView {
     sites: SiteIndex,
     /// See [`Input::Sick`](super::Input::Sick).
     pub(crate) sick: BTreeSet<NodeId>,
+    /// The members that report a full disk or full memory.
+    pub(crate) full: BTreeSet<NodeId>,
 }
 
 impl ShardView {

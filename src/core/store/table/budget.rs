@@ -11,6 +11,8 @@ pub(crate) struct Budget {
     pub(crate) search: usize,
     /// This shard's part of the WAL's filters and bitmaps.
     pub(crate) wal: usize,
+    /// This shard's part of the queues to other nodes.
+    pub(crate) links: usize,
     pub(crate) shard: MemoryUse,
 }
 
@@ -22,8 +24,14 @@ impl Budget {
         self.shard.schedule + self.wal + lasting.min(self.max / 3 * 2)
     }
 
-    /// The memory of the shard and the WAL.
+    /// The queues to the disk and to other nodes. They displace cached values, but are not
+    /// charged, because a slow peer must not make this node refuse writes or evict keys.
+    pub(super) fn queued(&self) -> usize {
+        self.shard.queued + self.links
+    }
+
+    /// The memory of the shard, the WAL and the queues.
     pub(crate) fn beside_table(&self) -> usize {
-        self.shard.schedule + self.shard.remembered + self.wal
+        self.shard.schedule + self.shard.remembered + self.wal + self.queued()
     }
 }

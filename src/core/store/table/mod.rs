@@ -210,6 +210,7 @@ impl Store {
         // refused.
         let others = self.needed_bytes() + self.pending_bytes;
         let allowed = self.cache_max.min(self.budget.max.saturating_sub(others) / 2);
+        let allowed = allowed.saturating_sub(self.budget.queued());
         self.tail.limit(tail_bytes(allowed));
         self.cache.limit(allowed - tail_bytes(allowed));
         let WalBatch { puts, freed, answers, .. } = &self.outgoing;

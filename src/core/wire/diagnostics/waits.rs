@@ -4,13 +4,13 @@
 //! Nothing follows a request through the shards, so the run is divided afterwards: a write has
 //! waited for the fsyncs of this node at its start, and the rest counts as time at the replicas.
 
-use crate::api::{Command, Mode, Op, Request};
+use crate::api::{Command, Mode, Op};
 use crate::config::Durability;
 use crate::hash::BucketId;
 use crate::ordering::OrderBy;
 use crate::redis::Value;
 use crate::time::Mono;
-use crate::wire::{Facts, GaugesExt};
+use crate::wire::{Call, Facts, GaugesExt};
 
 /// The stages of one call. A time that was not stamped is zero.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,6 +28,8 @@ pub(in crate::wire) struct Timeline {
 pub(in crate::wire) enum Work {
     #[default]
     None,
+    /// It asks the control plane or the other threads instead.
+    Control,
     Read,
     Write,
     /// A command that uses the consensus log, unless its bucket is convergent.
@@ -40,8 +42,9 @@ pub(super) struct Waits([(&'static str, u64); 5]);
 
 impl Work {
     #[inline]
-    pub(in crate::wire) fn of(requests: &[Request]) -> Self {
-        match requests.first().map(|request| &request.op) {
+    pub(in crate::wire) fn of(call: &Call) -> Self {
+        match call.requests().first().map(|request| &request.op) {
+            None if call.awaits_control() => Self::Control,
             None => Self::None,
             Some(Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } | Op::Batch { .. }) => {
                 Self::Write
@@ -57,6 +60,9 @@ impl Work {
 
     /// Who does it.
     fn server(self, facts: &Facts<'_>) -> &'static str {
+        if matches!(self, Self::Control) {
+            return "control";
+        }
         let Some(layout) = facts.view.layout.as_deref().filter(|it| it.roles.len() > 1) else {
             return "shard";
         };
@@ -87,7 +93,7 @@ impl Timeline {
         let is_unstamped = self.ended_at == Mono(0) && !matches!(self.work, Work::None);
         let ended = if is_unstamped { now } else { self.ended_at.clamp(started, now) };
         let syncs = match self.work {
-            Work::None | Work::Read => false,
+            Work::None | Work::Control | Work::Read => false,
             Work::Write => facts.config.durability == Durability::Always,
             Work::Command(_) => true,
         };

@@ -100,6 +100,11 @@ impl Demand {
         self.bytes.into()
     }
 
+    /// Whether it is a write that is heavy on its own.
+    pub(super) fn is_large(&self) -> bool {
+        self.units() > LIGHT_COMMANDS_MAX && self.adds_to_congestion()
+    }
+
     pub(super) fn adds_to_congestion(&self) -> bool {
         self.kind == Kind::Heavy && !matches!(self.class, Class::Read | Class::Scan)
     }

@@ -1,7 +1,8 @@
 //! The requests of one class that are in flight, and the senders that wait to add to them.
 //!
-//! A request starts if the window is not full yet, so one of any size can. Light and heavy senders
-//! may each use a quarter of the window whatever the other kind holds.
+//! A request starts if the window is not full yet, and light and heavy senders may each use a
+//! quarter of it whatever the other kind holds. A large write must also fit: at least half of it
+//! beside other heavy requests, and all of it alone, unless it has the overdraft (`overdraft.rs`).
 //!
 //! A request that takes several times the target latency is *stuck*, as behind a dead peer. Stuck
 //! requests count fully against further ones of their routes, but take at most half of the window
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Waiter;
 use super::demand::{Class, Demand, Kind, Route};
+use super::overdraft::Claim;
 use super::window::{Sample, Window};
 use crate::api::{Fault, Reply};
 use crate::limits::STARTED_BYTES_MAX;
@@ -31,6 +33,9 @@ const IDLE_MS: u64 = 2_000;
 pub(super) struct Lane {
     class: Class,
     window: Window,
+    /// The shards of the node.
+    shards: u64,
+    pub(super) claim: Claim,
     light: Senders,
     heavy: Senders,
     /// The requests that are not stuck, the oldest first; `None` = answered.
@@ -75,10 +80,12 @@ struct Started {
 }
 
 impl Lane {
-    pub(super) fn new(class: Class) -> Self {
+    pub(super) fn new(class: Class, shards: u64) -> Self {
         Self {
             class,
             window: Window::new(class),
+            shards,
+            claim: Claim::None,
             light: Senders::default(),
             heavy: Senders::default(),
             started: VecDeque::new(),
@@ -133,6 +140,37 @@ impl Lane {
             || own.is_below((limit / 4).max(self.window.quiet_units()), STARTED_BYTES_MAX / 4)
     }
 
+    /// Whether its size lets a request start. If not, it keeps its place in the queue.
+    #[inline]
+    pub(super) fn fits(&self, demand: &Demand, now: Mono) -> bool {
+        !demand.is_large()
+            || match self.heavy.moving.units {
+                0 => self.claim == Claim::Granted || !self.overdraws(demand, now),
+                units => units + demand.units() / 2 <= self.large_units_max(now),
+            }
+    }
+
+    /// Whether the next heavy sender needs the overdraft, and could start with it.
+    pub(super) fn wants_overdraft(&self, now: Mono) -> bool {
+        self.heavy.moving.units == 0
+            && self.heavy.queue.front().is_some_and(|waiter| {
+                self.overdraws(&waiter.demand, now) && self.has_room_for(&waiter.demand, now)
+            })
+    }
+
+    fn overdraws(&self, demand: &Demand, now: Mono) -> bool {
+        self.shards > 1 && demand.is_large() && demand.units() > self.large_units_max(now)
+    }
+
+    /// The first size of a window is a guess for the whole node.
+    fn large_units_max(&self, now: Mono) -> u64 {
+        if self.window.is_measured() && self.idle_at.is_none_or(|at| now < at) {
+            self.window.limit(now)
+        } else {
+            self.window.first_units() / self.shards
+        }
+    }
+
     /// Whether a request would only wait for others to time out, and then time out itself.
     pub(super) fn is_hopeless(&self, demand: &Demand, now: Mono) -> bool {
         self.last_timeout.is_some_and(|(started, ended)| {
@@ -152,12 +190,18 @@ impl Lane {
         self.started.push_back(Some(Started { demand, at: now, load: self.moving().units }));
         let number = self.next;
         self.next = number.wrapping_add(1);
+        if self.claim == Claim::Granted && demand.is_large() {
+            self.claim = Claim::Used(number);
+        }
         number
     }
 
     pub(super) fn finish(&mut self, number: u32, now: Mono, reply: &Reply) {
         let load_before = self.moving().units;
         let Started { demand, at, load } = self.remove(number);
+        if self.claim == Claim::Used(number) {
+            self.claim = Claim::Spent;
+        }
         if self.started.is_empty() && self.stuck.is_empty() {
             self.idle_at = Some(now.plus_ms(IDLE_MS));
         }

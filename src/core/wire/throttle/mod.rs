@@ -3,6 +3,7 @@
 //! * `demand` gives each request a class and a weight.
 //! * `window` sizes the work that a class may have in flight, from its latency.
 //! * `lane` accounts for that work, and sets aside requests that are stuck.
+//! * `overdraft` lets one shard at a time start a write that exceeds its window.
 //! * This file queues the senders that find no room, and gives them turns.
 //!
 //! A sender is a connection or an HTTP request. It waits with at most one request, whose timeout
@@ -13,6 +14,7 @@
 
 mod demand;
 mod lane;
+mod overdraft;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -21,10 +23,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::api::{Fault, Reply};
 use crate::planted::{ExtraBug, planted};
+use crate::shard::ShardId;
 use crate::time::{Mono, Now};
 pub use demand::Demand;
 use demand::{Class, Kind};
 use lane::Lane;
+use overdraft::Claim;
+pub use overdraft::Overdrafts;
 
 /// The interval at which all waiting senders are looked at, in milliseconds.
 const REVIEW_MS: u64 = 20;
@@ -48,6 +53,8 @@ pub struct Throttle {
     turn: Option<Turn>,
     next_review: Mono,
     is_congested: bool,
+    /// Whether some lane holds an overdraft or waits for one.
+    has_claim: bool,
     in_flight: usize,
     counts: ThrottleCounts,
 }
@@ -102,8 +109,16 @@ impl Permit {
 
 impl Default for Throttle {
     fn default() -> Self {
+        Self::new(1)
+    }
+}
+
+impl Throttle {
+    /// The throttle of one of so many shards.
+    pub fn new(shards: usize) -> Self {
         Self {
-            lanes: Class::ALL.map(Lane::new),
+            lanes: Class::ALL.map(|class| Lane::new(class, shards as u64)),
+            has_claim: false,
             waiting: BTreeSet::new(),
             parked: Vec::new(),
             shed: VecDeque::new(),
@@ -114,9 +129,7 @@ impl Default for Throttle {
             counts: ThrottleCounts::default(),
         }
     }
-}
 
-impl Throttle {
     /// Decides whether a sender may start a request. One without a demand always may.
     pub fn ask(&mut self, sender: u64, demand: Option<Demand>, now: Mono) -> Verdict {
         let Some(demand) = demand.filter(|_| !planted(ExtraBug::AdmissionUnlimited)) else {
@@ -133,7 +146,7 @@ impl Throttle {
         let is_held = self.is_congested && demand.adds_to_congestion();
         let lane = self.lane(demand.class);
         let is_next = turn.is_some() || !lane.has_waiter_before(demand.kind);
-        if is_next && !is_held && lane.has_room_for(&demand, now) {
+        if is_next && !is_held && lane.has_room_for(&demand, now) && lane.fits(&demand, now) {
             let number = lane.start(demand, now);
             self.in_flight += 1;
             if let Some(turn) = turn.filter(|turn| turn.remaining_units > demand.units()) {
@@ -184,6 +197,31 @@ impl Throttle {
         Some(sender)
     }
 
+    /// Whether [`Throttle::update_claims`] must be called. Ask before each [`Throttle::next_turn`].
+    #[inline]
+    pub fn needs_overdrafts(&self, now: Mono) -> bool {
+        self.has_claim
+            || !self.waiting.is_empty() && self.lanes.iter().any(|lane| lane.wants_overdraft(now))
+    }
+
+    /// Asks for the node's overdrafts, or returns them. Names the other shards whose turn has come,
+    /// which would otherwise notice that only at their deadlines.
+    pub fn update_claims(
+        &mut self,
+        node: &mut Overdrafts,
+        shard: ShardId,
+        now: Mono,
+    ) -> Vec<ShardId> {
+        let mut woken = Vec::new();
+        for (lane, overdraft) in self.lanes.iter_mut().zip(&mut node.0) {
+            let before = overdraft.holder();
+            lane.claim = overdraft.update(shard, lane.claim, lane.wants_overdraft(now), now);
+            woken.extend(overdraft.holder().filter(|&it| it != shard && Some(it) != before));
+        }
+        self.has_claim = self.lanes.iter().any(|lane| lane.claim != Claim::None);
+        woken
+    }
+
     /// When a waiting sender may get a turn although no reply has come.
     #[inline]
     pub fn deadline(&self) -> Option<Mono> {
@@ -192,8 +230,15 @@ impl Throttle {
 
     /// Drops a sender that has gone from the queues.
     pub fn forget(&mut self, sender: u64) {
-        if self.waiting.remove(&sender) {
-            let is_other = |waiter: &Waiter| waiter.sender != sender;
+        self.forget_all([sender]);
+    }
+
+    /// The same for several senders, in one pass.
+    pub fn forget_all(&mut self, senders: impl IntoIterator<Item = u64>) {
+        let mut gone = BTreeSet::new();
+        gone.extend(senders.into_iter().filter(|sender| self.waiting.remove(sender)));
+        if !gone.is_empty() {
+            let is_other = |waiter: &Waiter| !gone.contains(&waiter.sender);
             self.parked.retain(is_other);
             self.shed.retain(is_other);
             for lane in &mut self.lanes {
@@ -261,11 +306,13 @@ impl Throttle {
                     && !(self.is_congested && waiter.demand.adds_to_congestion())
                     && lane.has_room(kind, false, now)
                 {
-                    lane.queue(kind).pop_front();
-                    if lane.has_room_for(&waiter.demand, now) {
-                        return Some(waiter);
+                    if !lane.has_room_for(&waiter.demand, now) {
+                        self.parked.extend(lane.queue(kind).pop_front());
+                    } else if lane.fits(&waiter.demand, now) {
+                        return lane.queue(kind).pop_front();
+                    } else {
+                        break;
                     }
-                    self.parked.push(waiter);
                 }
             }
         }

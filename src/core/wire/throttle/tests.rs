@@ -29,6 +29,8 @@ const DEAD: PartitionId = PartitionId(1);
 #[derive(Default)]
 struct Model {
     throttles: BTreeMap<u64, Throttle>,
+    /// For throttles that stand for the shards of one node.
+    overdrafts: Overdrafts,
     clients: BTreeMap<u64, Client>,
     cost_us: u64,
     distance_us: u64,
@@ -118,12 +120,34 @@ impl Model {
             }
             for node in 0..self.throttles.len().try_into().unwrap() {
                 let now = Now { mono: self.now, unix_ms: self.now.0 / 1_000 + node * self.skew_ms };
-                while let Some(sender) = self.throttles.get_mut(&node).unwrap().next_turn(now) {
+                while let Some(sender) = self.next_turn(node, now) {
                     self.send(sender);
                 }
             }
         }
         self.done().iter().sum::<u64>() * self.cost_us / (10 * ms)
+    }
+
+    fn next_turn(&mut self, node: u64, now: Now) -> Option<u64> {
+        let throttle = self.throttles.get_mut(&node).unwrap();
+        if throttle.needs_overdrafts(now.mono) {
+            throttle.update_claims(
+                &mut self.overdrafts,
+                ShardId(node.try_into().unwrap()),
+                now.mono,
+            );
+        }
+        throttle.next_turn(now)
+    }
+
+    /// Makes it one node, each of whose shards has a client that sends large values.
+    fn with_large_writers(mut self, shards: u8) -> Self {
+        let demand = large_set().unwrap();
+        for shard in 0..shards.into() {
+            self.throttles.insert(shard, Throttle::new(shards.into()));
+            self.add(shard, Class::Write, Kind::Heavy).demand = demand;
+        }
+        self
     }
 
     fn done(&self) -> Vec<u64> {
@@ -227,6 +251,28 @@ fn a_long_pipeline_is_refused_once_its_first_commands_have_timed_out() {
     model.run(4_500);
     assert!(model.clients.values().all(|it| (it.unsent, it.in_flight) == (0, 0)));
     assert!(model.throttles.values().all(|it| it.counts().refusals > 99_000));
+}
+
+#[test]
+fn the_shards_of_a_slow_node_take_turns_with_large_writes() {
+    let mut model = Model::new(200_000, 1_000).with_large_writers(16);
+    model.expect(30_000, 90, 1_500);
+    assert!(model.done().iter().all(|&done| done > 1), "{:?}", model.done());
+}
+
+#[test]
+fn large_writes_overlap_on_a_node_that_keeps_up() {
+    let mut model = Model::new(2_000, 20_000).with_large_writers(8);
+    model.run(500);
+    model.expect(8_000, 90, 200);
+}
+
+#[test]
+fn a_stuck_write_does_not_keep_the_overdraft() {
+    let mut model = Model::new(2_000, 1_000).with_large_writers(2);
+    model.clients.get_mut(&0).unwrap().demand.route.0 = Some(DEAD);
+    assert_eq!(model.run(overdraft::LEASE_MS), 0);
+    model.expect(500, 90, 100);
 }
 
 // Single decisions.

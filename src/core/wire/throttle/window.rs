@@ -113,6 +113,10 @@ impl Window {
         if now < self.probe.ends { self.quiet_units() } else { self.units }
     }
 
+    pub(super) fn first_units(&self) -> u64 {
+        self.tuning.first_units
+    }
+
     /// A load that causes no queueing to speak of.
     pub(super) fn quiet_units(&self) -> u64 {
         self.tuning.units_min.div_ceil(4)

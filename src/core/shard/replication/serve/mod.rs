@@ -326,7 +326,7 @@ fn check_merge(
     if items.iter().any(|item| item.key.token.partition(layout.partitions) != partition) {
         return Err(Nack::NotOwner);
     }
-    if cx.table.undurable_bytes() > REPLICATED_BYTES_MAX {
+    if cx.has_backlog_above(REPLICATED_BYTES_MAX) {
         return Err(Nack::Overloaded);
     }
     let is_for_deletes = |item: &ReplicaItem| {
