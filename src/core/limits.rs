@@ -112,6 +112,9 @@ pub const DATABASES: usize = 16;
 
 /// Bytes at which a page of a collection is split. A collection of up to two pages is one value.
 pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
+/// Bytes of decoded pages that a shard keeps for the partitions that it leads. Pages that were not
+/// used lately are dropped. The cache takes at most 1/32 of the shard's memory.
+pub(crate) const PAGE_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of a collection that a read shows whole, where no command can ask for a range of it. A
 /// larger collection must be read in parts.
 pub const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;

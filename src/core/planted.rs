@@ -387,6 +387,8 @@ bugs! {
     TornTreesKept = "torn-trees-kept",
     /// The patch of a page stays when the page is deleted. G2.
     PatchOutlivesPage = "patch-outlives-page",
+    /// A leader keeps its decoded pages although the log has gone on without them. G1.
+    StalePagesKept = "stale-pages-kept",
     /// A name that a large removal has left in a sorted set passes for a member. G3.
     StaleNameCounts = "stale-name-counts",
     /// A conversion copies only the first part of a large collection. Z1.

@@ -225,7 +225,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("crc32c", &["api", "causality", "shard", "store", "wire"]),
     ("hdrhistogram", &["load", "cli"]),
     ("indicatif", &["cli"]),
-    ("itoa", &["wire"]),
+    ("itoa", &["redis", "wire"]),
     ("libc", &["server"]),
     ("postcard", &["legacy", "api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),

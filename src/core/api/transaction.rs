@@ -201,7 +201,8 @@ impl Statement {
     /// Copies the words of a command, so that it keeps no larger buffer alive.
     pub(crate) fn new(words: impl Iterator<Item = impl AsRef<[u8]>> + Clone) -> Self {
         let bytes = words.clone().map(|word| word.as_ref().len()).sum();
-        let (mut frame, mut marks) = (Vec::with_capacity(bytes), Vec::new());
+        let (mut frame, mut marks) =
+            (Vec::with_capacity(bytes), Vec::with_capacity(words.size_hint().0));
         for word in words {
             let start = frame.len();
             frame.extend_from_slice(word.as_ref());

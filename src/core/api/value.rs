@@ -132,7 +132,22 @@ impl Value {
     }
 
     /// About the bytes that it takes in a reply.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
+        // A long reply consists of these, and is measured several times on its way.
+        if let Self::Bulk(bytes) = self {
+            ELEMENT_BYTES + bytes.len()
+        } else if let Self::Typed(_, plain) = self
+            && let Self::Bulk(bytes) = &**plain
+        {
+            2 * ELEMENT_BYTES + bytes.len()
+        } else {
+            self.bytes_of_any()
+        }
+    }
+
+    #[inline(never)]
+    fn bytes_of_any(&self) -> usize {
         let own = match self {
             Self::Null | Self::NullArray | Self::Integer(_) | Self::Receivers(_) => 0,
             Self::Bulk(bytes) => bytes.len(),

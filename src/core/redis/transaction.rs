@@ -27,7 +27,7 @@ use crate::hash::Key;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX,
 };
-use crate::ordering::CollectMap;
+use crate::ordering::{CollectMap, SmallMap};
 
 /// Longest part of a key that an error quotes, in bytes.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -37,7 +37,7 @@ const SHOWN_BYTES_MAX: usize = 128;
 pub(crate) struct Builder {
     bucket: PlacedBucket,
     statements: Vec<Statement>,
-    keys: BTreeSet<Key>,
+    keys: SmallMap<Key, ()>,
     impact: Impact,
     has_publish: bool,
     has_script: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Builder {
 
 impl Builder {
     pub(crate) fn new(bucket: impl Into<PlacedBucket>) -> Self {
-        let (bucket, statements, keys) = (bucket.into(), Vec::new(), BTreeSet::new());
+        let (bucket, statements, keys) = (bucket.into(), Vec::new(), SmallMap::default());
         let (impact, has_publish, has_script) = (Impact::Reads, false, false);
         Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0 }
     }
@@ -64,7 +64,7 @@ impl Builder {
             if index > COMMAND_KEYS_MAX && !command.is_script {
                 return Err(Fault::too_many_keys());
             }
-            self.keys.insert(own.key(index)?);
+            self.keys.insert(own.key(index)?, ());
         }
         self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
@@ -107,15 +107,17 @@ impl Builder {
         watched: BTreeMap<Key, Vec<Dot>>,
         value_bytes_max: usize,
     ) -> Transaction {
-        self.keys.extend(watched.keys().cloned());
+        for key in watched.keys() {
+            self.keys.insert(key.clone(), ());
+        }
         if self.keys.is_empty() && self.has_script && self.bucket.is_single_partition() {
             // Any key of the bucket takes it straight to the leader of the log.
-            self.keys.insert(self.bucket.key(Bytes::new()));
+            self.keys.insert(self.bucket.key(Bytes::new()), ());
         }
         Transaction {
             bucket: self.bucket,
             statements: self.statements,
-            keys: self.keys.into_iter().collect(),
+            keys: self.keys.into_entries().map(|(key, ())| key).collect(),
             watched: watched.into_iter().collect(),
             is_block: true,
             impact: self.impact,

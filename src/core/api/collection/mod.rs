@@ -247,9 +247,22 @@ pub(crate) fn members(kind: Kind, mut rest: &[u8]) -> impl Iterator<Item = (&[u8
     })
 }
 
+#[inline]
+fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+    if let [small @ ..0x80, after @ ..] = *rest {
+        *rest = after;
+        return Some(u64::from(*small));
+    }
+    let (number, length) = varint(rest)?;
+    *rest = &rest[length..];
+    Some(number)
+}
+
+#[inline]
 fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, start) = varint(rest)?;
-    let (part, after) = rest.get(start..)?.split_at_checked(usize::try_from(length).ok()?)?;
+    let mut unread = *rest;
+    let length = usize::try_from(take_varint(&mut unread)?).ok()?;
+    let (part, after) = unread.split_at_checked(length)?;
     *rest = after;
     Some(part)
 }

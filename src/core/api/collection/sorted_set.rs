@@ -8,7 +8,8 @@
 //! with all bits inverted if it is below zero and the sign bit set otherwise, so that bytes compare
 //! as scores do.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use smallvec::SmallVec;
 
 use super::{Pair, Score, Tree, Trees, put_quoted};
 
@@ -30,12 +31,18 @@ pub(crate) struct Member {
 
 impl Member {
     /// Reads a pair of either tree.
-    pub(crate) fn of(tree: Tree, (key, value): &Pair) -> Self {
+    pub(crate) fn of(tree: Tree, pair: &Pair) -> Self {
+        Self::from_pair(tree, pair.clone())
+    }
+
+    #[inline]
+    pub(crate) fn from_pair(tree: Tree, (mut name, value): Pair) -> Self {
         if tree == BY_NAME {
-            Self { name: key.clone(), score: score(value) }
-        } else {
-            Self { name: key.slice(SCORE_BYTES.min(key.len())..), score: score(key) }
+            return Self { name, score: score(&value) };
         }
+        let score = score(&name);
+        name.advance(SCORE_BYTES.min(name.len()));
+        Self { name, score }
     }
 
     /// Its pair in either tree.
@@ -47,6 +54,13 @@ impl Member {
             ([&score[..], &self.name].concat().into(), Bytes::new())
         }
     }
+}
+
+/// A member's key in [`BY_SCORE`]. A short one needs no allocation.
+pub(crate) fn key_by_score(score: Score, name: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut key = SmallVec::from_slice(&score.ordinal().to_be_bytes());
+    key.extend_from_slice(name);
+    key
 }
 
 /// The score with which these bytes start.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Meter;
 use crate::api::Fault;
-use crate::api::collection::paged::{Changes, Miss, PageSource, Paged, Place};
+use crate::api::collection::paged::{Cell, Changes, Miss, PageSource, Paged, Place};
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
 use crate::api::collection::{Pair, Tree};
 use crate::planted::{ExtraBug, planted};
@@ -52,7 +52,7 @@ impl Loader<'_> {
         let (Self { source, miss }, paying) = (self, meter.clone());
         let source = &mut |id| {
             let page = source.as_mut().map_or(Err(Miss::Cold), |source| source(id));
-            let bytes = page.iter().flatten().map(Bytes::len).sum::<usize>();
+            let bytes = page.iter().flatten().map(|it| it.bytes().len()).sum::<usize>();
             let paid = paying.spend(PAGE_STEPS + (bytes / PAGE_BYTES_PER_STEP) as u64);
             if paid.is_ok() { page } else { Err(Miss::Limit) }
         };
@@ -81,10 +81,7 @@ impl Cursor<'_> {
     }
 
     pub(super) fn get(&mut self, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, Fault> {
-        let get = |trees: &mut Paged, source: &mut PageSource<'_>| {
-            trees.get(source, tree, Place::Key(key))
-        };
-        Ok(self.run((SEEK_STEPS, key.len()), get)?.map(|(_, value)| value))
+        self.run((SEEK_STEPS, key.len()), |trees, source| trees.value(source, tree, key))
     }
 
     /// Whether a pair of the first tree is an element, and not a stale name of a sorted set.
@@ -136,13 +133,11 @@ impl Cursor<'_> {
     pub(super) fn insert(
         &mut self,
         tree: Tree,
-        key: Bytes,
-        value: Bytes,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
     ) -> Result<Option<Bytes>, Fault> {
-        let pair = (key, value);
-        let old =
-            self.write(&pair, |it, source| it.put(source, tree, (Place::Key(&pair.0), &pair)));
-        Ok(old?.map(|(_, value)| value))
+        let cell = (key.as_ref(), value.as_ref());
+        self.write(cell, |it, source| it.put(source, tree, (Place::Key(cell.0), cell)))
     }
 
     /// Adds a key without a value unless it exists. Returns whether it did.
@@ -154,17 +149,19 @@ impl Cursor<'_> {
     pub(super) fn remove(&mut self, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let old = self.run((CHANGE_STEPS, key.len()), |it, source| it.remove(source, tree, key))?;
         self.is_changed |= old.is_some();
-        Ok(old.map(|(_, value)| value))
+        Ok(old)
     }
 
     /// Adds a pair to a tree without keys, before the one at `rank` or at the end.
     pub(super) fn insert_at(&mut self, tree: Tree, rank: usize, pair: &Pair) -> Result<(), Fault> {
-        self.write(pair, |trees, source| trees.insert_at(source, tree, (rank, pair)))
+        let cell = (&pair.0[..], &pair.1[..]);
+        self.write(cell, |trees, source| trees.insert_at(source, tree, (rank, cell)))
     }
 
     /// Replaces a pair of a tree without keys.
     pub(super) fn replace_at(&mut self, tree: Tree, rank: usize, pair: &Pair) -> Result<(), Fault> {
-        self.write(pair, |it, source| it.put(source, tree, (Place::Rank(rank), pair))).map(drop)
+        let cell = (&pair.0[..], &pair.1[..]);
+        self.write(cell, |it, source| it.put(source, tree, (Place::Rank(rank), cell))).map(drop)
     }
 
     /// Removes the pairs with these ranks, as far as they exist, without reading them.
@@ -188,7 +185,7 @@ impl Cursor<'_> {
 
     fn write<R: Default>(
         &mut self,
-        (key, value): &Pair,
+        (key, value): Cell<'_>,
         operation: impl FnOnce(&mut Paged, &mut PageSource<'_>) -> Result<R, Miss>,
     ) -> Result<R, Fault> {
         let (bytes, max) = (key.len().max(value.len()) as u64, self.part_bytes_max);

@@ -120,7 +120,7 @@ fn set(
     keyspace.open(&arguments.key(1)?, Hash, |hash| {
         let mut added = 0;
         for at in (2..arguments.len()).step_by(2) {
-            let old = hash.insert(MEMBERS, arguments.bytes(at), arguments.bytes(at + 1))?;
+            let old = hash.insert(MEMBERS, arguments.at(at), arguments.at(at + 1))?;
             added += usize::from(old.is_none() != planted(ExtraBug::HashWriteMiscounted));
         }
         Ok(added)

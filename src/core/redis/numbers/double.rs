@@ -21,6 +21,9 @@ const SCORE_DIGITS: usize = 17;
 
 /// Parses a score or a weight.
 pub(crate) fn parse_score(text: &[u8]) -> Option<Score> {
+    if let Some(integer) = super::integer(text) {
+        return Score::new(integer as f64);
+    }
     Score::new(parse(text).filter(|parsed| parsed.is_in_range)?.number)
 }
 
@@ -41,6 +44,16 @@ pub(crate) fn print_score(score: Score) -> String {
     print(score.number(), SCORE_DIGITS)
 }
 
+/// Appends what [`print_score`] returns.
+#[inline]
+pub(crate) fn put_score(out: &mut Vec<u8>, score: Score) {
+    if is_small_integer(score.number()) {
+        out.extend_from_slice(itoa::Buffer::new().format(score.number() as i64).as_bytes());
+    } else {
+        out.extend_from_slice(print_score(score).as_bytes());
+    }
+}
+
 /// A score in the reply of ZSCAN, where Redis prints integers up to 2^62 without an exponent.
 pub(crate) fn print_scanned_score(score: Score) -> String {
     let number = score.number();
@@ -51,7 +64,7 @@ pub(crate) fn print_scanned_score(score: Score) -> String {
 /// C's `%g` with this many significant digits, which are at least 14.
 pub(crate) fn print(number: f64, precision: usize) -> String {
     if is_small_integer(number) {
-        return (number as i64).to_string();
+        return itoa::Buffer::new().format(number as i64).to_owned();
     }
     if !number.is_finite() {
         let sign = if number.is_sign_negative() { "-" } else { "" };

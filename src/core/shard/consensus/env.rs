@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use super::client::LogClient;
+use super::page_cache::PageCache;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
 use crate::causality::{Dot, NodeId, Object};
@@ -25,6 +26,7 @@ pub(super) struct Env<'a, 'b> {
     pub(super) anti_entropy: &'a mut AntiEntropy,
     pub(super) client: &'a mut LogClient,
     pub(super) snapshots: &'a mut Snapshots,
+    pub(super) page_cache: &'a mut PageCache,
     /// Bytes of the result records that the shard's other logs keep in memory.
     pub(super) other_result_bytes: usize,
     /// The same for the results that exist only in memory.

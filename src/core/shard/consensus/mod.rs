@@ -15,6 +15,7 @@
 //! | `absent`, `unchanged/` | deletes that need no entry; values that need not be sent |
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
+//! | `page_cache` | the decoded pages that leaders keep between rounds |
 //! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
 //! | `stalls` | finding the logs that do not answer, for health checks |
 //! | `quorums` | whose votes count, also during ring changes |
@@ -71,6 +72,7 @@ mod inspect;
 mod leader;
 mod log;
 mod nudges;
+mod page_cache;
 mod pages;
 mod quorums;
 mod recent;
@@ -127,6 +129,7 @@ pub(crate) struct Consensus {
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
     snapshots: Snapshots,
+    pub(crate) page_cache: page_cache::PageCache,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,
     pub(crate) replication: Option<Replication>,
@@ -278,6 +281,7 @@ impl Consensus {
     pub(crate) fn on_corruption(&mut self, cx: &Context<'_>, token: Token) {
         let Some(layout) = cx.view.layout() else { return self.damaged.push(token) };
         let partition = token.partition(layout.partitions);
+        self.page_cache.forget(partition);
         if partition.tokens(layout.partitions).0 == token && log_quorums(cx, partition).is_some() {
             self.wake(partition).is_damaged = true;
         }
@@ -336,6 +340,7 @@ impl Consensus {
             if let Some(owned) = cx.partitions.owned_mut(partition) {
                 owned.doubt = Doubt::default();
             }
+            self.page_cache.forget(partition);
             self.publish_replication(None);
             return Vec::new();
         };
@@ -345,6 +350,7 @@ impl Consensus {
             anti_entropy,
             client: &mut self.client,
             snapshots: &mut self.snapshots,
+            page_cache: &mut self.page_cache,
             other_result_bytes: self.result_bytes,
             other_recent_bytes: self.recent_bytes,
             page_bytes: self.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),

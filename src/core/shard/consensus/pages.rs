@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::env::Env;
-use crate::api::collection::paged::{Miss, PageId, Patched};
+use super::page_cache::WrittenPages;
+use crate::api::collection::paged::{Miss, PageId, Patched, StoredPage, next_patch};
 use crate::causality::{ActorExt, Object};
 use crate::hash::{Key, Token};
 use crate::marks::sometimes;
@@ -114,55 +115,67 @@ impl ColdPages {
     }
 }
 
-/// The stored pages that the requests of one round have read.
-#[derive(Debug, Default)]
-pub(super) struct ReadPages(BTreeMap<PageId, Patched>);
-
-impl ReadPages {
-    pub(super) fn read(
-        &mut self,
-        env: &mut Env<'_, '_>,
-        cold: &mut ColdPages,
-        id: PageId,
-    ) -> Result<Option<Bytes>, Miss> {
-        if let Some(read) = self.0.get(&id) {
-            return Ok(Some(read.page.clone()));
-        }
-        let read = Patched::read(&mut |id| cold.read(env, id), id)?;
-        Ok(read.map(|read| self.0.entry(id).or_insert(read).page.clone()))
-    }
-
-    /// The records that store the pages which the round has written.
-    pub(super) fn records(&self, env: &mut Env<'_, '_>, written: Pages) -> Pages {
-        if written.is_empty() || !env.cx.view.has_level_4() {
-            return written;
-        }
-        let mut records = Pages::new();
-        for (id, page) in written {
-            if let Some(patch_id) = id.patch() {
-                // A small page is not worth a second entry in the index.
-                let large = page.as_ref().filter(|page| page.len() > env.page_bytes / 8);
-                if let Some(patch) = large.and_then(|page| self.0.get(&id)?.patch_to(page)) {
-                    sometimes!("a change of a page was written as a patch");
-                    records.insert(patch_id, Some(patch));
-                    continue;
-                }
-                let token = env.page_key(patch_id).token;
-                if is_in_index(env.cx.table, token) && !planted(ExtraBug::PatchOutlivesPage) {
-                    records.insert(patch_id, None);
-                }
-            }
-            records.insert(id, page);
-        }
-        records
-    }
-}
-
 pub(crate) fn page_key(tokens: (Token, Token), id: PageId) -> Key {
     spread(tokens, Key::new(PAGE_BUCKET, id.encode()))
 }
 
 impl Env<'_, '_> {
+    /// A page as it was before the current round.
+    pub(super) fn read_page(
+        &mut self,
+        cold: &mut ColdPages,
+        id: PageId,
+    ) -> Result<Option<StoredPage>, Miss> {
+        if let Some(cached) = self.page_cache.get(self.partition, id) {
+            return Ok(Some(cached.page.clone()));
+        }
+        let Some(read) = Patched::read(&mut |id| cold.read(self, id), id)? else { return Ok(None) };
+        // A record may be a slice of a much larger buffer of the store.
+        let own =
+            if read.patch.is_empty() { Bytes::copy_from_slice(&read.page) } else { read.page };
+        let (page, patch) = (StoredPage::decode(id, own), Bytes::copy_from_slice(&read.patch));
+        self.page_cache.insert(self.partition, id, page.clone(), patch);
+        Ok(Some(page))
+    }
+
+    /// Puts the pages that a round has written into the cache, and returns their records.
+    pub(super) fn seal_pages(&mut self, written: WrittenPages) -> Pages {
+        let (mut records, has_patches) = (Pages::new(), self.cx.view.has_level_4());
+        for (id, page) in written {
+            let (patch_id, bytes) =
+                (id.patch().filter(|_| has_patches), page.as_ref().map(StoredPage::bytes));
+            let patch = patch_id.and(bytes).and_then(|bytes| self.patch_to(id, bytes));
+            sometimes!("a change of a page was written as a patch", patch.is_some());
+            if patch.is_none() {
+                records.insert(id, bytes.cloned());
+            }
+            if let Some(patch_id) = patch_id
+                && (patch.is_some() || self.has_patch(patch_id))
+            {
+                records.insert(patch_id, patch.clone());
+            }
+            match page {
+                Some(page) => {
+                    self.page_cache.insert(self.partition, id, page, patch.unwrap_or_default())
+                }
+                None => self.page_cache.remove(self.partition, id),
+            }
+        }
+        records
+    }
+
+    fn patch_to(&mut self, id: PageId, new: &[u8]) -> Option<Bytes> {
+        // A small page is not worth a second entry in the index.
+        let old =
+            self.page_cache.get(self.partition, id).filter(|_| new.len() > self.page_bytes / 8)?;
+        next_patch(&old.patch, old.page.bytes(), new)
+    }
+
+    fn has_patch(&mut self, patch_id: PageId) -> bool {
+        let token = self.page_key(patch_id).token;
+        is_in_index(self.cx.table, token) && !planted(ExtraBug::PatchOutlivesPage)
+    }
+
     pub(super) fn page_key(&self, id: PageId) -> Key {
         page_key(self.tokens(), id)
     }

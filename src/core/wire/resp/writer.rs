@@ -54,8 +54,8 @@ impl Writer<'_> {
     pub(super) fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + 16);
         self.header(b'$', bytes.len());
-        self.out.put_slice(bytes);
-        self.out.put_slice(b"\r\n");
+        self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// What precedes the bytes of a bulk string.
@@ -164,9 +164,19 @@ impl Writer<'_> {
         }
     }
 
+    #[inline]
     fn header(&mut self, kind: u8, length: usize) {
-        self.out.put_u8(kind);
-        put_length(self.out, length);
-        self.out.put_slice(b"\r\n");
+        match u8::try_from(length) {
+            Ok(digit @ ..10) => self.out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
+            Ok(short @ 10..100) => {
+                let (tens, ones) = (b'0' + short / 10, b'0' + short % 10);
+                self.out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
+            }
+            _ => {
+                self.out.put_u8(kind);
+                put_length(self.out, length);
+                self.out.put_slice(b"\r\n");
+            }
+        }
     }
 }

@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::page::{Child, Growth, Page};
-use super::{Loaded, Miss, PageSource, Paged, Path, Place, root};
-use crate::api::collection::{Pair, Tree};
+use super::{Cell, Loaded, Miss, PageSource, Paged, Path, Place, root};
+use crate::api::collection::Tree;
 use crate::planted::{ExtraBug, planted};
 
 /// The bytes that the deletion of a page counts as.
@@ -16,40 +18,49 @@ impl Paged {
         &mut self,
         source: &mut PageSource<'_>,
         tree: Tree,
-        (rank, pair): (usize, &Pair),
+        (rank, pair): (usize, Cell<'_>),
     ) -> Result<(), Miss> {
         let path = self.descend(source, tree, Place::Rank(rank))?;
         self.write(tree, &path, pair, false);
         Ok(())
     }
 
-    /// Stores a pair in place of the one at `place`, if there is one, and returns that.
+    /// Stores a pair in place of the one at `place`, if there is one, and returns the old value.
     pub(crate) fn put(
         &mut self,
         source: &mut PageSource<'_>,
         tree: Tree,
-        (place, pair): (Place<'_>, &Pair),
-    ) -> Result<Option<Pair>, Miss> {
+        (place, pair): (Place<'_>, Cell<'_>),
+    ) -> Result<Option<Bytes>, Miss> {
         let path = self.descend(source, tree, place)?;
-        let old = self.pair_at(&path, place);
+        let old = self.cell_at(&path, place).map(|(leaf, index)| leaf.value(index));
         self.write(tree, &path, pair, old.is_some());
         Ok(old)
     }
 
-    /// Removes the pair with this key, and returns it.
+    /// Removes the pair with this key, and returns its value.
     pub(crate) fn remove(
         &mut self,
         source: &mut PageSource<'_>,
         tree: Tree,
         key: &[u8],
-    ) -> Result<Option<Pair>, Miss> {
+    ) -> Result<Option<Bytes>, Miss> {
         let path = self.descend(source, tree, Place::Key(key))?;
-        let old = self.pair_at(&path, Place::Key(key));
-        if old.is_some() {
+        let Some((leaf, index)) = self.cell_at(&path, Place::Key(key)) else { return Ok(None) };
+        let old = leaf.value(index);
+        if leaf.len() == 1 {
             let rank = self.rank_of(&path);
             self.remove_loaded(tree, rank..rank + 1);
+            return Ok(Some(old));
         }
-        Ok(old)
+        let leaf = self.splice_leaf(&path, 1, None);
+        self.update_ancestors(&path, leaf);
+        if tree.0 == 0 {
+            let (is_first, is_last) = self.reaches_ends(&path);
+            self.head.changes.on_removal(1, is_first, is_last);
+        }
+        self.finish_removal(tree);
+        Ok(Some(old))
     }
 
     /// Removes the pairs with these ranks, as far as they exist. It reads only the pages at the two
@@ -75,28 +86,56 @@ impl Paged {
         if self.has_pages { self.changed_bytes + deletions } else { self.bytes() }
     }
 
-    fn write(&mut self, tree: Tree, path: &Path, (key, value): &Pair, replaces: bool) {
-        let is_first = path.iter().all(|&(_, index)| index == 0);
-        let is_last = path.iter().all(|&(number, index)| {
-            let page = self.page(number);
-            index + usize::from(page.level > 0) == page.len()
-        });
+    fn write(&mut self, tree: Tree, path: &Path, cell: Cell<'_>, replaces: bool) {
+        let (is_first, is_last) = self.reaches_ends(path);
         let growth = match (is_first, is_last) {
             (_, true) => Growth::Back,
             (true, false) => Growth::Front,
             (false, false) => Growth::Middle,
         };
-        let &(leaf, index) = path.last().expect("a path ends in a leaf");
-        let cells = index..index + usize::from(replaces);
-        self.change(leaf, |leaf| leaf.splice(cells, Some((key, value))));
+        let leaf = self.splice_leaf(path, usize::from(replaces), Some(cell));
         let is_stale = path.len() > 2 && planted(ExtraBug::TreeCountNotUpdated);
-        for &(parent, index) in path[usize::from(is_stale)..].iter().rev().skip(1) {
-            self.update_child(parent, index, growth);
+        let path = &path[usize::from(is_stale)..];
+        if leaf.bytes <= self.page_bytes {
+            self.update_ancestors(path, leaf);
+        } else {
+            for &(parent, index) in path.iter().rev().skip(1) {
+                self.update_child(parent, index, growth);
+            }
         }
         if tree.0 == 0 && !replaces {
             self.head.changes.on_insert(is_first, is_last);
         }
         self.finish(tree, growth);
+    }
+
+    /// Whether no pair lies before a path, and whether none lies at or after it.
+    fn reaches_ends(&self, path: &Path) -> (bool, bool) {
+        let is_last = path.iter().all(|&(number, index)| {
+            let page = self.page(number);
+            index + usize::from(page.level > 0) == page.len()
+        });
+        (path.iter().all(|&(_, index)| index == 0), is_last)
+    }
+
+    /// Replaces `removed` cells at the end of a path, and describes the leaf for its parent.
+    fn splice_leaf(&mut self, path: &Path, removed: usize, cell: Option<Cell<'_>>) -> Child {
+        let &(number, index) = path.last().expect("a path ends in a leaf");
+        let version = self.next_version();
+        self.change(number, |leaf| {
+            leaf.splice(index..index + removed, cell);
+            leaf.as_child(number, version)
+        })
+    }
+
+    /// Updates the pages above a leaf that has changed, and is neither too large nor empty.
+    fn update_ancestors(&mut self, path: &[(u64, usize)], mut child: Child) {
+        for &(number, index) in path.iter().rev().skip(1) {
+            child = self.change(number, |page| {
+                page.set_child(index, child);
+                page.as_child(number, child.version)
+            });
+        }
     }
 
     /// Removes pairs that exist. The paths to the first and the last of them are loaded.
@@ -105,15 +144,19 @@ impl Paged {
             let is_last = ranks.end == self.len(tree);
             self.head.changes.on_removal(ranks.len(), ranks.start == 0, is_last);
         }
+        self.cut(root(tree), ranks);
+        self.finish_removal(tree);
+    }
+
+    fn finish_removal(&mut self, tree: Tree) {
         let top = root(tree);
-        self.cut(top, ranks);
         if self.page(top).len() == 0 {
             self.change(top, |page| *page = Page::default());
         }
         // A root with one small child takes its place.
         while self.page(top).len() == 1
             && let Some(child) = { self.page(top).children().next() }
-            && let Some(Loaded { page, .. }) = self.pages.get(&child.number)
+            && let Some(Loaded { page, .. }) = self.pages.get(child.number)
             && (page.bytes() <= self.root_bytes_max() / 2 || page.level > 0 && page.len() == 1)
         {
             let page = page.clone();
@@ -172,7 +215,7 @@ impl Paged {
             self.update_child(top, 0, growth);
         }
         self.head.lengths[tree.0] = self.page(top).pairs();
-        self.head.bytes = self.roots().map(|(_, root)| root.as_child(0, 0).bytes).sum();
+        self.head.bytes = self.pages.roots.iter().map(|root| root.page.as_child(0, 0).bytes).sum();
         self.payload = None;
     }
 
@@ -182,7 +225,7 @@ impl Paged {
     }
 
     fn change<R>(&mut self, number: u64, change: impl FnOnce(&mut Page) -> R) -> R {
-        let loaded = self.pages.get_mut(&number).expect("a page is loaded before it changes");
+        let loaded = self.pages.get_mut(number).expect("a page is loaded before it changes");
         let counted = if loaded.is_changed { loaded.page.bytes() } else { 0 };
         let result = change(&mut loaded.page);
         self.changed_bytes = self.changed_bytes - counted + loaded.page.bytes();
@@ -199,13 +242,13 @@ impl Paged {
         let number = self.next_page;
         self.next_page += 1;
         self.changed_bytes += page.bytes();
-        self.pages.insert(number, Loaded { page, is_changed: true });
+        self.pages.below.insert(number, Box::new(Loaded { page, is_changed: true }));
         self.describe(number)
     }
 
     /// Frees a page of this level with all below it. What is not loaded is left to the collector.
     fn free_subtree(&mut self, number: u64, level: u8) {
-        if level > 0 && !self.pages.contains_key(&number) {
+        if level > 0 && !self.pages.below.contains_key(&number) {
             return self.detached.push(number);
         }
         for child in self.free(number).iter().flat_map(Page::children) {
@@ -216,7 +259,7 @@ impl Paged {
     /// Frees one page, and returns it if it was loaded.
     fn free(&mut self, number: u64) -> Option<Page> {
         self.freed.extend((number < self.first_new).then_some(number));
-        let Loaded { page, is_changed } = self.pages.remove(&number)?;
+        let Loaded { page, is_changed } = *self.pages.below.remove(&number)?;
         self.changed_bytes -= if is_changed { page.bytes() } else { 0 };
         Some(page)
     }

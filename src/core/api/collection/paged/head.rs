@@ -35,8 +35,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::api::collection::Kind;
 use crate::api::collection::trees::TREES_MAX;
+use crate::api::collection::{Kind, take_varint};
 use crate::causality::{Dot, Entry};
 
 /// Starts the payload of a head. No inline payload starts so, because varints are the shortest.
@@ -94,6 +94,8 @@ impl Generation {
 }
 
 impl PageId {
+    /// The lowest id.
+    pub(crate) const FIRST: Self = Self { generation: Generation(0, 0), number: 0 };
     /// The value of a partition's directory. No collection has this generation.
     pub const DIRECTORY: Self = Self { generation: Generation(0, 0), number: u64::MAX };
     /// Names the replica that rolls the partition's trees back, while it does so.
@@ -102,7 +104,7 @@ impl PageId {
     /// Bytes that are ordered as the ids are.
     pub(crate) fn encode(self) -> Bytes {
         let Self { generation: Generation(actor, seq), number } = self;
-        [actor, seq, number].map(u64::to_be_bytes).concat().into()
+        Box::<[u8]>::from([actor, seq, number].map(u64::to_be_bytes).as_flattened()).into()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
@@ -126,7 +128,28 @@ impl Head {
 
     pub fn decode(kind: Kind, payload: &[u8]) -> Option<Self> {
         let rest = payload.strip_prefix(&MARKER).filter(|_| kind != Kind::String)?;
-        postcard::from_bytes(rest).ok()
+        Self::decode_fields(rest)
+    }
+
+    /// A request decodes its head several times, and this is much faster than postcard.
+    fn decode_fields(mut rest: &[u8]) -> Option<Self> {
+        let mut numbers = [0; 8 + TREES_MAX];
+        for number in &mut numbers {
+            *number = take_varint(&mut rest)?;
+        }
+        let [actor, seq, version, bytes, counts @ .., added, removed, zigzag, in_middle] = numbers;
+        let mut lengths = [0; TREES_MAX];
+        for (length, count) in lengths.iter_mut().zip(counts) {
+            *length = usize::try_from(count).ok()?;
+        }
+        let front = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+        Some(Self {
+            generation: Generation(actor, seq),
+            version: u32::try_from(version).ok()?,
+            bytes: usize::try_from(bytes).ok()?,
+            lengths,
+            changes: Changes { added, removed, front, in_middle },
+        })
     }
 
     /// About the length of the inline form, in which a set leaves out its empty values.
@@ -138,7 +161,9 @@ impl Head {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, MARKER.to_vec()).expect("it is encoded into memory").into()
+        let mut stored = Vec::with_capacity(48);
+        stored.extend(MARKER);
+        postcard::to_extend(self, stored).expect("it is encoded into memory").into()
     }
 }
 

@@ -18,20 +18,23 @@
 //! | `excerpt` | the part that search reads |
 //! | `stale_names` | what a large removal leaves in a sorted set |
 //! | `head`, `page`, `patch` | the stored forms |
+//! | `stored`, `loaded`, `buffer` | pages in memory: shared, and within one transaction |
 
+mod buffer;
 mod changes;
 mod excerpt;
 mod head;
+mod loaded;
 mod page;
 mod patch;
 mod read_ahead;
 pub(super) mod salvage;
 mod stale_names;
 mod storage;
+mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -41,15 +44,22 @@ use super::trees::TREES_MAX;
 use super::{Kind, Pair, Tree};
 pub(crate) use head::{Changes, Generation};
 pub use head::{Head, PageId};
+use loaded::{Loaded, LoadedPages, root};
 use page::{Child, Page};
 pub use patch::Patched;
-pub use storage::children;
+pub(crate) use patch::{next_patch, read_page};
+pub(crate) use stored::StoredPage;
+pub use stored::children;
 
 /// The number of the first page below the roots. The anchor is 0, and the roots follow it.
 const FIRST_PAGE: u64 = 1 + TREES_MAX as u64;
 
 /// Reads a page; `None` if there is no such record.
-pub(crate) type PageSource<'a> = dyn FnMut(PageId) -> Result<Option<Bytes>, Miss> + 'a;
+pub(crate) type PageSource<'a> = dyn FnMut(PageId) -> Result<Option<StoredPage>, Miss> + 'a;
+/// Reads the record of a page or of a patch.
+pub(crate) type RecordSource<'a> = dyn FnMut(PageId) -> Result<Option<Bytes>, Miss> + 'a;
+/// A borrowed key and value.
+pub(crate) type Cell<'a> = (&'a [u8], &'a [u8]);
 
 /// Why an operation was not carried out. It has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +85,7 @@ pub(crate) struct Paged {
     /// The size at which a page is split.
     page_bytes: usize,
     /// Empty until the anchor is loaded.
-    pages: BTreeMap<u64, Loaded>,
+    pages: LoadedPages,
     /// The first number that the stored collection has not used, and the first that is unused now.
     first_new: u64,
     next_page: u64,
@@ -86,12 +96,6 @@ pub(crate) struct Paged {
     /// About the bytes of the pages that have changed.
     changed_bytes: usize,
     has_read_ahead: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Loaded {
-    page: Page,
-    is_changed: bool,
 }
 
 /// Where a pair is, or would be.
@@ -145,7 +149,17 @@ impl Paged {
         place: Place<'_>,
     ) -> Result<Option<Pair>, Miss> {
         let path = self.descend(source, tree, place)?;
-        Ok(self.pair_at(&path, place))
+        Ok(self.cell_at(&path, place).map(|(leaf, index)| leaf.pair(index)))
+    }
+
+    pub(crate) fn value(
+        &mut self,
+        source: &mut PageSource<'_>,
+        tree: Tree,
+        key: &[u8],
+    ) -> Result<Option<Bytes>, Miss> {
+        let path = self.descend(source, tree, Place::Key(key))?;
+        Ok(self.cell_at(&path, Place::Key(key)).map(|(leaf, index)| leaf.value(index)))
     }
 
     /// The pairs with these ranks, as far as they exist. It asks for all cold pages that it can.
@@ -156,8 +170,7 @@ impl Paged {
         ranks: Range<usize>,
     ) -> Result<Vec<Pair>, Miss> {
         let mut pairs = Vec::new();
-        let mut read =
-            |leaf: &Page, cells: Range<usize>| pairs.extend(cells.map(|it| leaf.pair(it)));
+        let mut read = |leaf: &Page, cells: Range<usize>| leaf.append_pairs(cells, &mut pairs);
         self.visit_tree(source, tree, ranks, &mut read)?;
         Ok(pairs)
     }
@@ -254,8 +267,8 @@ impl Paged {
     ) -> Result<Path, Miss> {
         self.load_root(source, tree)?;
         let (mut path, mut number) = (Path::new(), root(tree));
+        let mut page = self.page(number);
         loop {
-            let page = self.page(number);
             let index = match &mut place {
                 Place::Key(key) => page.search(key),
                 Place::Rank(rank) if page.level == 0 => page.len().min(*rank),
@@ -268,13 +281,18 @@ impl Paged {
             path.push((number, index));
             let Some(level) = page.level.checked_sub(1) else { return Ok(path) };
             let child = page.child(index);
+            number = child.number;
+            if let Some(loaded) = self.pages.below.get(&number) {
+                page = &loaded.page;
+                continue;
+            }
             if let Err(miss) = self.load(source, child, level) {
                 if miss == Miss::Cold {
                     self.read_ahead(source, tree, &path);
                 }
                 return Err(miss);
             }
-            number = child.number;
+            page = self.page(number);
         }
     }
 
@@ -282,47 +300,45 @@ impl Paged {
         path.iter().map(|&(number, index)| self.page(number).weight(0..index).0).sum()
     }
 
-    /// The pair at the end of a path, if that is the one for `place`.
-    fn pair_at(&self, path: &Path, place: Place<'_>) -> Option<Pair> {
+    /// The cell at the end of a path, if that is the one for `place`.
+    fn cell_at(&self, path: &Path, place: Place<'_>) -> Option<(&Page, usize)> {
         let &(number, index) = path.last()?;
         let leaf = Some(self.page(number)).filter(|leaf| index < leaf.len())?;
         let is_other = matches!(place, Place::Key(key) if key != leaf.key(index));
-        (!is_other).then(|| leaf.pair(index))
+        (!is_other).then_some((leaf, index))
     }
 
+    #[inline]
     fn load_root(&mut self, source: &mut PageSource<'_>, tree: Tree) -> Result<(), Miss> {
-        if self.has_pages && self.pages.is_empty() {
+        if self.has_pages && self.pages.roots.is_empty() {
             self.load_anchor(source)?;
         }
-        self.pages.entry(root(tree)).or_default();
+        self.pages.root(tree);
         Ok(())
     }
 
     /// Loads a page of this level, and checks it against what its parent says.
     fn load(&mut self, source: &mut PageSource<'_>, child: Child, level: u8) -> Result<(), Miss> {
-        if self.pages.contains_key(&child.number) {
+        if self.pages.below.contains_key(&child.number) {
             return Ok(());
         }
         let stored = source(PageId { generation: self.head.generation, number: child.number })?;
-        let (page, version) = stored.and_then(Page::decode).ok_or(Miss::Damaged)?;
+        let (page, version) = stored.as_ref().and_then(StoredPage::node).ok_or(Miss::Damaged)?;
         if page.level != level || page.len() == 0 || page.as_child(child.number, version) != child {
             return Err(Miss::Damaged);
         }
-        self.pages.insert(child.number, Loaded { page, is_changed: false });
+        let loaded = Loaded { page: page.clone(), is_changed: false };
+        self.pages.below.insert(child.number, Box::new(loaded));
         Ok(())
     }
 
+    #[inline]
     fn page(&self, number: u64) -> &Page {
-        &self.pages[&number].page
+        &self.pages.get(number).expect("a page is loaded before it is read").page
     }
 
     fn clamp(&self, tree: Tree, ranks: Range<usize>) -> Range<usize> {
         let end = ranks.end.min(self.len(tree));
         ranks.start.min(end)..end
     }
-}
-
-/// The number under which the root of a tree is held in memory.
-fn root(tree: Tree) -> u64 {
-    1 + tree.0 as u64
 }

@@ -4,25 +4,30 @@
 //! collection. In an inner page its value is a [`Child`], and its key is above all keys of earlier
 //! children and not above any of this one. The key of the first cell is never compared.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
+use super::Cell;
+use super::buffer::{Buffer, SMALL_PAGE_BYTES_MAX};
 use crate::api::collection::{Pair, part_bytes, put_part, take_part};
 
 /// The width of the numbers in a [`Child`], except its version.
 const NUMBER_BYTES: usize = 6;
 const CHILD_BYTES: usize = 3 * NUMBER_BYTES + size_of::<u32>();
-/// A part of up to this many bytes is copied out of its page, so that it does not keep that alive.
-const COPIED_BYTES_MAX: usize = 256;
+/// The level and the version, which precede the cells of a stored page.
+const HEADER_BYTES: usize = 1 + size_of::<u32>();
+/// The room for new cells in a copy of a page.
+const SPARE_CELLS: usize = 8;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Page {
     /// 0 for a leaf, and otherwise one more than its children have.
     pub(super) level: u8,
-    cells: Bytes,
+    cells: Buffer,
     /// Where each cell ends.
-    ends: Vec<usize>,
+    ends: Vec<u32>,
     /// The pairs in the leaves below it, and their bytes.
     total: (usize, usize),
 }
@@ -48,13 +53,14 @@ impl Page {
     /// Takes up to `count` cells from the start of `rest`, as far as they are well formed.
     pub(super) fn parse(level: u8, rest: &mut Bytes, count: usize) -> Self {
         let (mut page, mut unread) = (Self { level, ..Self::default() }, &rest[..]);
+        page.ends.reserve(count.min(rest.len().min(SMALL_PAGE_BYTES_MAX) / 16));
         while page.ends.len() < count
             && let Some((_, value)) = take_part(&mut unread).zip(take_part(&mut unread))
             && (level == 0 || value.len() == CHILD_BYTES)
         {
-            page.ends.push(rest.len() - unread.len());
+            page.ends.push(offset(rest.len() - unread.len()));
         }
-        page.cells = rest.split_to(page.start(page.len()));
+        page.cells = Buffer::Shared(rest.split_to(page.start(page.len())));
         page.total = page.weight(0..page.len());
         page
     }
@@ -66,8 +72,25 @@ impl Page {
         stored.is_empty().then_some((page, version))
     }
 
-    pub(super) fn encode(&self, version: u32) -> Bytes {
-        [&[self.level][..], &version.to_le_bytes(), &self.cells].concat().into()
+    /// Appends the stored form.
+    pub(super) fn encode(&self, version: u32, out: &mut Vec<u8>) {
+        out.push(self.level);
+        out.extend_from_slice(&version.to_le_bytes());
+        out.extend_from_slice(&self.cells);
+    }
+
+    pub(super) fn stored_bytes(&self) -> usize {
+        HEADER_BYTES + self.bytes()
+    }
+
+    /// Gives up its own cells for those of its stored form, which ends at `end` in `stored`.
+    pub(super) fn share(&mut self, stored: &Bytes, end: usize) {
+        self.cells = Buffer::Shared(stored.slice(end - self.bytes()..end));
+    }
+
+    /// The memory that it takes besides its cells.
+    pub(super) fn index_bytes(&self) -> usize {
+        size_of::<Self>() + self.ends.capacity() * size_of::<u32>()
     }
 
     /// The number of its cells.
@@ -94,24 +117,40 @@ impl Page {
         &self.cells[self.start(indexes.start)..self.start(indexes.end)]
     }
 
+    #[inline]
     pub(super) fn key(&self, index: usize) -> &[u8] {
-        take_part(&mut &self.cells[self.start(index)..]).expect("the cell was parsed")
+        next_part(&mut &self.cells[self.start(index)..])
+    }
+
+    pub(super) fn value(&self, index: usize) -> Bytes {
+        let rest = &mut &self.cells[self.start(index)..];
+        next_part(rest);
+        self.cells.extract(next_part(rest))
     }
 
     pub(super) fn pair(&self, index: usize) -> Pair {
-        let rest = &mut &self.cells[self.start(index)..];
-        let mut next = || match take_part(rest).expect("the cell was parsed") {
-            part if part.len() <= COPIED_BYTES_MAX => Bytes::copy_from_slice(part),
-            part => self.cells.slice_ref(part),
-        };
-        (next(), next())
+        (self.cells.extract(self.key(index)), self.value(index))
     }
 
+    /// Appends the pairs of these cells. Small ones share one copy.
+    pub(super) fn append_pairs(&self, indexes: Range<usize>, pairs: &mut Vec<Pair>) {
+        let cells = self.cells(indexes.clone());
+        if indexes.len() < 2 || cells.len() > SMALL_PAGE_BYTES_MAX {
+            return pairs.extend(indexes.map(|index| self.pair(index)));
+        }
+        let copy = Bytes::copy_from_slice(cells);
+        let rest = &mut &copy[..];
+        let mut next = || match next_part(rest) {
+            [] => Bytes::new(),
+            part => copy.slice_ref(part),
+        };
+        pairs.extend(indexes.map(|_| (next(), next())));
+    }
+
+    #[inline]
     pub(super) fn child(&self, index: usize) -> Child {
-        let mut value = &self.cells[self.ends[index] - CHILD_BYTES..];
-        let (number, version) = (value.get_uint_le(NUMBER_BYTES), value.get_u32_le());
-        let mut size = || usize::try_from(value.get_uint_le(NUMBER_BYTES)).unwrap_or(0);
-        Child { number, version, pairs: size(), bytes: size() }
+        let cells = &self.cells[..self.ends[index] as usize];
+        Child::decode(cells.last_chunk().expect("the cell was parsed"))
     }
 
     pub(super) fn children(&self) -> impl Iterator<Item = Child> {
@@ -120,21 +159,29 @@ impl Page {
 
     /// In a leaf, the first cell whose key is not below `key`. Otherwise the child for that key.
     pub(super) fn search(&self, key: &[u8]) -> usize {
-        let is_inner = self.level > 0;
+        let (cells, is_inner): (&[u8], _) = (&self.cells, self.level > 0);
         let (mut low, mut high) = (usize::from(is_inner), self.len());
         while low < high {
             let middle = low.midpoint(high);
-            let is_before = if is_inner { self.key(middle) <= key } else { self.key(middle) < key };
-            (low, high) = if is_before { (middle + 1, high) } else { (low, middle) };
+            match compare(next_part(&mut &cells[self.start(middle)..]), key) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Equal if is_inner => low = middle + 1,
+                Ordering::Equal | Ordering::Greater => high = middle,
+            }
         }
         low - usize::from(is_inner)
     }
 
     /// The child that holds the pair with this rank, or else the last one, and the rank within it.
     pub(super) fn locate(&self, mut rank: usize) -> (usize, usize) {
-        let last = self.len() - 1;
-        if let Some(within) = rank.checked_sub(self.pairs() - self.child(last).pairs) {
-            return (last, within);
+        if rank >= self.pairs() / 2 {
+            let mut before = self.pairs();
+            for index in (0..self.len()).rev() {
+                before = before.saturating_sub(self.child(index).pairs);
+                if let Some(within) = rank.checked_sub(before) {
+                    return (index, within);
+                }
+            }
         }
         let mut index = 0;
         while let Some(rest) = rank.checked_sub(self.child(index).pairs) {
@@ -155,24 +202,29 @@ impl Page {
     }
 
     /// Replaces some cells by one, or removes them.
-    pub(super) fn splice(&mut self, indexes: Range<usize>, cell: Option<(&[u8], &[u8])>) {
+    pub(super) fn splice(&mut self, indexes: Range<usize>, cell: Option<Cell<'_>>) {
         let (start, end) = (self.start(indexes.start), self.start(indexes.end));
         let new_end = start + cell.map_or(0, |(key, value)| part_bytes(key) + part_bytes(value));
-        let (old, length) = (self.weight(indexes.clone()), self.cells.len());
-        let mut cells = BytesMut::from(std::mem::take(&mut self.cells));
-        cells.resize(length.max(length - end + new_end), 0);
-        cells.copy_within(end..length, new_end);
-        cells.truncate(length - end + new_end);
-        if let Some((key, value)) = cell {
-            let mut gap = &mut cells[start..new_end];
-            put_part(&mut gap, key);
-            put_part(&mut gap, value);
+        let removed = (self.level > 0).then(|| self.weight(indexes.clone()));
+        self.cells.edit(|cells| {
+            resize_range(cells, end, new_end);
+            if let Some((key, value)) = cell {
+                let mut gap = &mut cells[start..new_end];
+                put_part(&mut gap, key);
+                put_part(&mut gap, value);
+            }
+        });
+        let shift = offset(new_end).wrapping_sub(offset(end));
+        if shift != 0 {
+            self.ends[indexes.end..].iter_mut().for_each(|it| *it = it.wrapping_add(shift));
         }
-        self.cells = cells.freeze();
-        self.ends[indexes.end..].iter_mut().for_each(|later| *later = *later - end + new_end);
-        self.ends.splice(indexes.clone(), cell.map(|_| new_end));
-        let new = self.weight(indexes.start..indexes.start + usize::from(cell.is_some()));
-        self.total = (self.total.0 - old.0 + new.0, self.total.1 - old.1 + new.1);
+        let added = indexes.start..indexes.start + usize::from(cell.is_some());
+        resize_range(&mut self.ends, indexes.end, added.end);
+        self.ends[added.clone()].fill(offset(new_end));
+        self.total = removed.map_or((self.len(), self.bytes()), |old| {
+            let new = self.weight(added);
+            (self.total.0 - old.0 + new.0, self.total.1 - old.1 + new.1)
+        });
     }
 
     pub(super) fn insert_child(&mut self, index: usize, separator: &[u8], child: Child) {
@@ -180,10 +232,8 @@ impl Page {
     }
 
     pub(super) fn set_child(&mut self, index: usize, child: Child) {
-        let (old, end) = (self.child(index), self.ends[index]);
-        let mut cells = BytesMut::from(std::mem::take(&mut self.cells));
-        cells[end - CHILD_BYTES..end].copy_from_slice(&child.encode());
-        self.cells = cells.freeze();
+        let (old, end) = (self.child(index), self.ends[index] as usize);
+        self.cells.edit(|cells| cells[end - CHILD_BYTES..end].copy_from_slice(&child.encode()));
         self.total =
             (self.total.0 - old.pairs + child.pairs, self.total.1 - old.bytes + child.bytes);
     }
@@ -199,7 +249,8 @@ impl Page {
                 Growth::Middle => bytes_max.min((self.bytes() - self.start(start)) / 2),
                 Growth::Front | Growth::Back => bytes_max,
             };
-            let fitting = self.ends.partition_point(|&end| end <= self.start(start) + wanted);
+            let fitting =
+                self.ends.partition_point(|&end| end as usize <= self.start(start) + wanted);
             start = fitting.min(length.saturating_sub(cells_min)).max(start + cells_min);
             if start + cells_min > length {
                 break;
@@ -227,19 +278,81 @@ impl Page {
         Bytes::copy_from_slice(&key[..length])
     }
 
+    #[inline]
     fn start(&self, index: usize) -> usize {
-        index.checked_sub(1).map_or(0, |before| self.ends[before])
+        index.checked_sub(1).map_or(0, |before| self.ends[before] as usize)
+    }
+}
+
+impl Clone for Page {
+    fn clone(&self) -> Self {
+        let mut ends = Vec::with_capacity(self.len() + SPARE_CELLS);
+        ends.extend_from_slice(&self.ends);
+        Self { level: self.level, cells: self.cells.clone(), ends, total: self.total }
     }
 }
 
 impl Child {
-    fn encode(self) -> [u8; CHILD_BYTES] {
-        let mut bytes = [0; CHILD_BYTES];
-        let mut out = &mut bytes[..];
-        out.put_uint_le(self.number, NUMBER_BYTES);
-        out.put_u32_le(self.version);
-        out.put_uint_le(self.pairs as u64, NUMBER_BYTES);
-        out.put_uint_le(self.bytes as u64, NUMBER_BYTES);
-        bytes
+    /// Where each field is stored.
+    const NUMBER: Range<usize> = 0..NUMBER_BYTES;
+    const VERSION: Range<usize> = NUMBER_BYTES..NUMBER_BYTES + size_of::<u32>();
+    const PAIRS: Range<usize> = Self::VERSION.end..Self::VERSION.end + NUMBER_BYTES;
+    const BYTES: Range<usize> = Self::PAIRS.end..CHILD_BYTES;
+
+    #[inline]
+    fn decode(stored: &[u8; CHILD_BYTES]) -> Self {
+        let number = |field: &[u8]| {
+            let mut bytes = [0; 8];
+            bytes[..NUMBER_BYTES].copy_from_slice(field);
+            u64::from_le_bytes(bytes)
+        };
+        let version = stored[Self::VERSION].try_into().expect("the field has this width");
+        Self {
+            number: number(&stored[Self::NUMBER]),
+            version: u32::from_le_bytes(version),
+            pairs: usize::try_from(number(&stored[Self::PAIRS])).unwrap_or(0),
+            bytes: usize::try_from(number(&stored[Self::BYTES])).unwrap_or(0),
+        }
     }
+
+    #[inline]
+    fn encode(self) -> [u8; CHILD_BYTES] {
+        let mut stored = [0; CHILD_BYTES];
+        stored[Self::NUMBER].copy_from_slice(&self.number.to_le_bytes()[..NUMBER_BYTES]);
+        stored[Self::VERSION].copy_from_slice(&self.version.to_le_bytes());
+        stored[Self::PAIRS].copy_from_slice(&(self.pairs as u64).to_le_bytes()[..NUMBER_BYTES]);
+        stored[Self::BYTES].copy_from_slice(&(self.bytes as u64).to_le_bytes()[..NUMBER_BYTES]);
+        stored
+    }
+}
+
+/// Moves the items from `end` on so that they start at `new_end`. The caller fills any gap.
+#[inline]
+pub(super) fn resize_range<T: Copy + Default>(items: &mut Vec<T>, end: usize, new_end: usize) {
+    if new_end != end {
+        let (length, new_length) = (items.len(), items.len() - end + new_end);
+        items.resize(length.max(new_length), T::default());
+        items.copy_within(end..length, new_end);
+        items.truncate(new_length);
+    }
+}
+
+/// Most keys differ in their first eight bytes, which can be compared without a call.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    let prefix = |key: &[u8]| key.first_chunk().map(|&bytes| u64::from_be_bytes(bytes));
+    match (prefix(left), prefix(right)) {
+        (Some(left), Some(right)) if left != right => left.cmp(&right),
+        _ => left.cmp(right),
+    }
+}
+
+#[inline]
+fn next_part<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+    take_part(rest).expect("the cell was parsed")
+}
+
+#[inline]
+fn offset(position: usize) -> u32 {
+    u32::try_from(position).expect("a page holds only a few values of the largest size")
 }

@@ -7,9 +7,10 @@
 
 use bytes::Bytes;
 
-use super::{Miss, PageId, PageSource};
-use crate::api::collection::{put_part, take_part};
-use crate::encoding::{put_varint, varint};
+use super::page::resize_range;
+use super::{Miss, PageId, RecordSource, StoredPage};
+use crate::api::collection::{put_part, take_part, take_varint};
+use crate::encoding::put_varint;
 
 /// Set in the number of a patch, which is otherwise that of its page.
 const PATCH_BIT: u64 = 1 << 62;
@@ -21,7 +22,7 @@ const GAP_BYTES: usize = 4;
 pub struct Patched {
     pub page: Bytes,
     /// The patch that was applied to it; empty if there was none.
-    patch: Bytes,
+    pub(crate) patch: Bytes,
 }
 
 impl PageId {
@@ -39,24 +40,33 @@ impl Patched {
     }
 
     /// Reads both records of a page. If they are cold, both are asked for at once.
-    pub(crate) fn read(records: &mut PageSource<'_>, id: PageId) -> Result<Option<Self>, Miss> {
+    pub(crate) fn read(records: &mut RecordSource<'_>, id: PageId) -> Result<Option<Self>, Miss> {
         let stored = records(id);
         let patch = id.patch().filter(|_| stored != Ok(None)).map_or(Ok(None), records)?;
         Ok(stored?.map(|stored| Self::new(stored, patch)))
     }
+}
 
-    /// The patch that turns the stored page into `new`, unless that should be written whole.
-    pub(crate) fn patch_to(&self, new: &[u8]) -> Option<Bytes> {
-        let mut patch = Vec::with_capacity(self.patch.len() + 128);
-        patch.extend_from_slice(&self.patch);
-        if patch.is_empty() {
-            patch.extend(checksum(&self.page));
-        }
-        put_splices(&mut patch, &self.page, new);
-        // With changes of c bytes to a page of p, a limit of sqrt(2 p c) writes the fewest bytes.
-        let limit = (2 * new.len()).saturating_mul(patch.len() - self.patch.len()).isqrt();
-        (patch.len() <= limit.min(new.len() / 2)).then(|| patch.into())
+/// Reads a page from its records, and decodes it.
+pub(crate) fn read_page(
+    records: &mut RecordSource<'_>,
+    id: PageId,
+) -> Result<Option<StoredPage>, Miss> {
+    Ok(Patched::read(records, id)?.map(|read| StoredPage::decode(id, read.page)))
+}
+
+/// Extends the patch that gave the page `old`, so that it gives `new`. Returns `None` if the page
+/// should be written whole.
+pub(crate) fn next_patch(old_patch: &[u8], old: &[u8], new: &[u8]) -> Option<Bytes> {
+    let mut patch = Vec::with_capacity(old_patch.len() + 128);
+    patch.extend_from_slice(old_patch);
+    if patch.is_empty() {
+        patch.extend(checksum(old));
     }
+    put_splices(&mut patch, old, new);
+    // With changes of c bytes to a page of p, a limit of sqrt(2 p c) writes the fewest bytes.
+    let limit = (2 * new.len()).saturating_mul(patch.len() - old_patch.len()).isqrt();
+    (patch.len() <= limit.min(new.len() / 2)).then(|| patch.into())
 }
 
 fn checksum(stored: &[u8]) -> [u8; 4] {
@@ -70,22 +80,16 @@ fn apply(stored: &[u8], patch: &[u8]) -> Option<Bytes> {
     while !rest.is_empty() {
         let start = take_number(&mut rest)?;
         let end = start.checked_add(take_number(&mut rest)?)?;
-        let (bytes, length) = (take_part(&mut rest)?, page.len());
-        let (new_end, after) = (start + bytes.len(), length.checked_sub(end)?);
-        if new_end != end {
-            page.resize(length.max(new_end + after), 0);
-            page.copy_within(end..length, new_end);
-            page.truncate(new_end + after);
-        }
+        let bytes = take_part(&mut rest).filter(|_| end <= page.len())?;
+        let new_end = start + bytes.len();
+        resize_range(&mut page, end, new_end);
         page[start..new_end].copy_from_slice(bytes);
     }
     Some(page.into())
 }
 
 fn take_number(rest: &mut &[u8]) -> Option<usize> {
-    let (number, bytes) = varint(rest)?;
-    *rest = &rest[bytes..];
-    usize::try_from(u32::try_from(number).ok()?).ok()
+    usize::try_from(u32::try_from(take_varint(rest)?).ok()?).ok()
 }
 
 /// The splices are short for changes in place, followed by at most one insertion or removal.
@@ -99,8 +103,7 @@ fn put_splices(patch: &mut Vec<u8>, old: &[u8], new: &[u8]) {
     let (old, new) = (&old[..old.len() - suffix], &new[..new.len() - suffix]);
     let (shorter, mut start) = (old.len().min(new.len()), common_prefix(old, new));
     while start < shorter {
-        let mut pairs = old[start..].windows(GAP_BYTES).zip(new[start..].windows(GAP_BYTES));
-        let end = pairs.position(|(old, new)| old == new).map_or(shorter, |it| start + it);
+        let end = next_gap(&old[..shorter], &new[..shorter], start);
         splice(start, end - start, &new[start..end]);
         start = end + common_prefix(&old[end..], &new[end..]);
     }
@@ -109,19 +112,38 @@ fn put_splices(patch: &mut Vec<u8>, old: &[u8], new: &[u8]) {
     }
 }
 
-const BLOCK_BYTES: usize = 16;
+/// Where the next [`GAP_BYTES`] equal bytes start, or else the common length of the two.
+fn next_gap(old: &[u8], new: &[u8], mut start: usize) -> usize {
+    while let (Some(&left), Some(&right)) =
+        (old[start..].first_chunk::<GAP_BYTES>(), new[start..].first_chunk())
+    {
+        let difference = u32::from_le_bytes(left) ^ u32::from_le_bytes(right);
+        let Some(highest_bit) = difference.checked_ilog2() else { return start };
+        start += highest_bit as usize / 8 + 1;
+    }
+    old.len()
+}
 
+/// Most runs of equal bytes are either a few bytes or a large part of the page.
 fn common_prefix(left: &[u8], right: &[u8]) -> usize {
-    let blocks = left.as_chunks::<BLOCK_BYTES>().0.iter().zip(right.as_chunks::<BLOCK_BYTES>().0);
-    let whole = BLOCK_BYTES * count_equal(blocks);
-    whole + count_equal(left[whole..].iter().zip(&right[whole..]))
+    fn skip<const N: usize>(left: &[u8], right: &[u8], equal: usize) -> usize {
+        let [left, right] = [left, right].map(|it| it[equal..].as_chunks::<N>().0);
+        equal + N * count_equal(left.iter().zip(right))
+    }
+    let equal = if left.first_chunk::<16>() == right.first_chunk() {
+        skip::<128>(left, right, 0)
+    } else {
+        0
+    };
+    skip::<1>(left, right, skip::<8>(left, right, equal))
 }
 
 fn common_suffix(left: &[u8], right: &[u8]) -> usize {
-    let [ours, theirs] = [left, right].map(|it| it.as_rchunks::<BLOCK_BYTES>().1.iter().rev());
-    let whole = BLOCK_BYTES * count_equal(ours.zip(theirs));
-    let [ours, theirs] = [left, right].map(|it| it[..it.len() - whole].iter().rev());
-    whole + count_equal(ours.zip(theirs))
+    fn skip<const N: usize>(left: &[u8], right: &[u8], equal: usize) -> usize {
+        let [left, right] = [left, right].map(|it| it[..it.len() - equal].as_rchunks::<N>().1);
+        equal + N * count_equal(left.iter().rev().zip(right.iter().rev()))
+    }
+    skip::<1>(left, right, skip::<8>(left, right, skip::<128>(left, right, 0)))
 }
 
 fn count_equal<T: PartialEq>(pairs: impl Iterator<Item = (T, T)>) -> usize {
@@ -147,7 +169,7 @@ mod tests {
             let end = page.len().min(start + random.random_range(0..20));
             page.splice(start..end, vec![random.random_range(0..4); random.random_range(0..20)]);
             page[1] = page[1].wrapping_add(1);
-            patch = read.patch_to(&page);
+            patch = next_patch(&read.patch, &read.page, &page);
             written += patch.as_ref().map_or(page.len(), Bytes::len);
             whole += page.len();
             if patch.is_none() {

@@ -37,8 +37,9 @@ impl Paged {
     fn direction(&self, path: &Path) -> Option<bool> {
         for &(number, index) in path.iter().rev() {
             let page = self.page(number);
-            let is_loaded =
-                |it: usize| it < page.len() && self.pages.contains_key(&page.child(it).number);
+            let is_loaded = |it: usize| {
+                it < page.len() && self.pages.below.contains_key(&page.child(it).number)
+            };
             let is_forward = index.checked_sub(1).is_some_and(is_loaded);
             if is_forward != is_loaded(index + 1) {
                 return Some(is_forward);

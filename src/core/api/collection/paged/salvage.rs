@@ -4,11 +4,10 @@
 //! leaves, so it needs no inner page. A list or stream is found from its root, because a leaf shows
 //! neither its place nor its tree, and may have been trimmed away.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::page::Page;
-use super::storage::decode_anchor;
+use super::stored::{Anchor, StoredPage};
 use super::{FIRST_PAGE, Miss, PageId, PageSource, Paged};
 use crate::api::collection::{Kind, Pair, Tree};
 
@@ -48,8 +47,8 @@ impl Paged {
     ) -> Result<(Vec<Pair>, Option<Progress>), Miss> {
         let anchor = self.head.generation.anchor();
         let mut step = Step { source, anchor, pairs: Vec::new(), leaves: 0, bytes_left: bytes };
-        let (end, roots) =
-            step.read(anchor.number)?.as_ref().and_then(decode_anchor).unwrap_or_default();
+        let Anchor { next_page: end, roots } =
+            step.read(anchor.number)?.and_then(|it| it.anchor().cloned()).unwrap_or_default();
         let root = roots.into_iter().find(|it| it.0 == tree).map(|it| it.1).unwrap_or_default();
         let next = if matches!(self.kind, Kind::List | Kind::Stream) {
             step.walk(&root, &from.path)?.map(|path| Progress { path, ..from })
@@ -116,10 +115,10 @@ impl Step<'_, '_> {
     }
 
     fn page(&mut self, number: u64) -> Result<Option<Page>, Miss> {
-        Ok(self.read(number)?.and_then(Page::decode).map(|(page, _)| page))
+        Ok(self.read(number)?.and_then(|it| Some(it.node()?.0.clone())))
     }
 
-    fn read(&mut self, number: u64) -> Result<Option<Bytes>, Miss> {
+    fn read(&mut self, number: u64) -> Result<Option<StoredPage>, Miss> {
         match (self.source)(PageId { number, ..self.anchor }) {
             Err(Miss::Damaged) => Ok(None),
             stored => stored,
@@ -131,6 +130,7 @@ impl Step<'_, '_> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use bytes::Bytes;
     use rand::rngs::Xoshiro256PlusPlus;
     use rand::{RngExt, SeedableRng};
 
@@ -142,8 +142,8 @@ mod tests {
     fn grow(pages: &mut Pages, kind: Kind, head: Bytes, first: usize) -> Bytes {
         let mut paged = Paged::open(kind, head, 96);
         for name in (first..600).step_by(2).map(name) {
-            let pair = (name.clone(), name.clone());
-            paged.put(&mut pages.source(), Tree(0), (Place::Key(&name), &pair)).unwrap();
+            let pair = (&name[..], &name[..]);
+            paged.put(&mut pages.source(), Tree(0), (Place::Key(&name), pair)).unwrap();
         }
         pages.store(paged)
     }

@@ -88,7 +88,7 @@ impl Paged {
         }
         self.remove_range(source, NEXT_NAME, 0..1)?;
         if self.has_stale_names() {
-            self.insert_at(source, NEXT_NAME, (0, &(next, Bytes::new())))?;
+            self.insert_at(source, NEXT_NAME, (0, (&next, &[])))?;
         }
         result
     }

@@ -1,25 +1,15 @@
 //! Opens a stored collection, and turns a changed one into its value and pages.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use super::page::{Growth, Page};
-use super::{FIRST_PAGE, Generation, Head, Loaded, Miss, PageId, PageSource, Paged, root};
+use super::stored::{Anchor, StoredPage};
+use super::{FIRST_PAGE, Generation, Head, Loaded, LoadedPages, Miss, PageId, PageSource, Paged};
 use crate::api::collection::trees::TREES_MAX;
 use crate::api::collection::{Kind, Tree, members, put_part};
 use crate::encoding::{put_varint, varint};
-
-/// The page that holds the roots.
-#[derive(Serialize, Deserialize)]
-struct Anchor<'a> {
-    next_page: u64,
-    /// The stored form of each root, with the version of the head.
-    #[serde(borrow)]
-    roots: [&'a [u8]; TREES_MAX],
-}
 
 /// What storing a collection in pages writes.
 #[derive(Debug, Default)]
@@ -27,7 +17,7 @@ pub(crate) struct Sealed {
     /// The value of its key.
     pub(crate) head: Bytes,
     /// The pages to write, and with `None` to delete.
-    pub(crate) pages: Vec<(PageId, Option<Bytes>)>,
+    pub(crate) pages: Vec<(PageId, Option<StoredPage>)>,
     /// The pages to delete later, with everything below them.
     pub(crate) detached: Vec<PageId>,
 }
@@ -42,7 +32,7 @@ impl Paged {
             has_pages: head.is_some(),
             payload: Some(payload.clone()),
             page_bytes,
-            pages: BTreeMap::new(),
+            pages: LoadedPages::default(),
             first_new: FIRST_PAGE,
             next_page: FIRST_PAGE,
             freed: Vec::new(),
@@ -55,7 +45,7 @@ impl Paged {
             let Some(page) = take_leaf(kind, &mut rest) else { break };
             paged.head.lengths[tree.0] = page.len();
             paged.head.bytes += page.bytes();
-            paged.pages.insert(root(tree), Loaded { page, is_changed: false });
+            paged.pages.roots.push(Loaded { page, is_changed: false });
         }
         paged
     }
@@ -82,6 +72,11 @@ impl Paged {
     pub(crate) fn inline(&mut self, source: &mut PageSource<'_>) -> Result<Bytes, Miss> {
         if self.has_stale_names() {
             return self.inline_by_score(source, 0..usize::MAX);
+        }
+        if let (Kind::Hash, [root]) = (self.kind, &self.pages.roots[..])
+            && root.page.level == 0
+        {
+            return Ok(Bytes::copy_from_slice(root.page.cells(0..root.page.len())));
         }
         self.inline_part(source, self.head.lengths.map(|length| 0..length))
     }
@@ -117,50 +112,42 @@ impl Paged {
         }
         if !std::mem::replace(&mut self.has_pages, true) {
             self.head.generation = fresh;
-            let trees: Vec<Tree> = self.roots().map(|(tree, _)| tree).collect();
-            for tree in trees {
+            for tree in (0..self.pages.roots.len()).map(Tree) {
                 self.finish(tree, Growth::Back);
             }
         }
         self.head.version = self.next_version();
         let Head { generation, version, .. } = self.head;
         let id = |&number: &u64| PageId { generation, number };
-        let mut roots: [Bytes; TREES_MAX] = Default::default();
-        for (tree, page) in self.roots().filter(|(_, page)| page.len() > 0) {
-            roots[tree.0] = page.encode(version);
+        let exists = !self.is_empty();
+        let LoadedPages { roots, below } = self.pages;
+        let mut pages = Vec::with_capacity(below.len() + self.freed.len() + 1);
+        for (number, loaded) in below.into_iter().filter(|(_, loaded)| loaded.is_changed) {
+            pages.push((id(&number), Some(StoredPage::of_node(loaded.page, version))));
         }
-        let anchor =
-            Anchor { next_page: self.next_page, roots: roots.each_ref().map(|it| &it[..]) };
-        let anchor = postcard::to_stdvec(&anchor).expect("it is encoded into memory");
-        let changed = self.pages.range(FIRST_PAGE..).filter(|(_, loaded)| loaded.is_changed);
-        let pages = changed
-            .map(|(number, loaded)| (id(number), Some(loaded.page.encode(version))))
-            .chain(self.freed.iter().map(|number| (id(number), None)))
-            .chain([(generation.anchor(), (!self.is_empty()).then(|| anchor.into()))])
-            .collect();
+        pages.extend(self.freed.iter().map(|number| (id(number), None)));
+        let roots = (0..).map(Tree).zip(roots).map(|(tree, root)| (tree, root.page, version));
+        let roots = roots.filter(|(_, page, _)| page.len() > 0).collect();
+        let anchor = Anchor { next_page: self.next_page, roots };
+        pages.push((generation.anchor(), exists.then(|| StoredPage::of_anchor(anchor))));
         Sealed { head: self.head.encode(), pages, detached: self.detached.iter().map(id).collect() }
     }
 
     pub(super) fn load_anchor(&mut self, source: &mut PageSource<'_>) -> Result<(), Miss> {
         let stored = source(self.head.generation.anchor())?.ok_or(Miss::Damaged)?;
-        let (next_page, roots) = decode_anchor(&stored).ok_or(Miss::Damaged)?;
+        let Anchor { next_page, roots } = stored.anchor().ok_or(Miss::Damaged)?;
         let mut lengths = [0; TREES_MAX];
-        for (tree, page, version) in &roots {
+        for (tree, page, version) in roots {
             lengths[tree.0] = if *version == self.head.version { page.pairs() } else { 0 };
         }
         if lengths != self.head.lengths {
             return Err(Miss::Damaged);
         }
-        (self.first_new, self.next_page) = (next_page, next_page);
-        let loaded = |(tree, page, _)| (root(tree), Loaded { page, is_changed: false });
-        self.pages.extend(roots.into_iter().map(loaded));
+        (self.first_new, self.next_page) = (*next_page, *next_page);
+        for (tree, page, _) in roots {
+            self.pages.root(*tree).clone_from(page);
+        }
         Ok(())
-    }
-
-    /// The roots that are loaded.
-    pub(super) fn roots(&self) -> impl Iterator<Item = (Tree, &Page)> {
-        (0..TREES_MAX)
-            .filter_map(|tree| Some((Tree(tree), &self.pages.get(&root(Tree(tree)))?.page)))
     }
 
     pub(super) fn inline_bytes_max(&self) -> usize {
@@ -170,31 +157,6 @@ impl Paged {
     pub(super) fn next_version(&self) -> u32 {
         self.head.version.wrapping_add(1)
     }
-}
-
-/// The pages directly below a stored one, each with whether it is a leaf.
-pub fn children(id: PageId, stored: Bytes) -> Vec<(PageId, bool)> {
-    let pages: Vec<Page> = if id == id.generation.anchor() {
-        decode_anchor(&stored).into_iter().flat_map(|it| it.1).map(|(_, page, _)| page).collect()
-    } else {
-        Page::decode(stored).into_iter().map(|(page, _)| page).collect()
-    };
-    let below = pages.iter().flat_map(|page| page.children().map(|it| (it, page.level == 1)));
-    below.map(|(child, is_leaf)| (PageId { number: child.number, ..id }, is_leaf)).collect()
-}
-
-/// A root with its tree and its version.
-type Root = (Tree, Page, u32);
-
-/// The number of the next page, and the roots that are not empty.
-pub(super) fn decode_anchor(stored: &Bytes) -> Option<(u64, Vec<Root>)> {
-    let Anchor { next_page, roots } = postcard::from_bytes(stored).ok()?;
-    let used = (0..).map(Tree).zip(roots).filter(|(_, root)| !root.is_empty());
-    let decode = |(tree, root)| {
-        let (page, version) = Page::decode(stored.slice_ref(root))?;
-        (page.len() > 0).then_some((tree, page, version))
-    };
-    Some((next_page, used.map(decode).collect::<Option<_>>()?))
 }
 
 /// Takes the next tree from an inline payload.

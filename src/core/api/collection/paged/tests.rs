@@ -1,6 +1,6 @@
 //! The trees against a plain vector, with tiny pages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IteratorRandom;
@@ -17,8 +17,8 @@ const PAGE_BYTES: usize = 96;
 pub(crate) struct Pages(pub(crate) BTreeMap<PageId, Bytes>, u64);
 
 impl Pages {
-    pub(crate) fn source(&self) -> impl FnMut(PageId) -> Result<Option<Bytes>, Miss> {
-        |id| Ok(self.0.get(&id).cloned())
+    pub(crate) fn source(&self) -> impl FnMut(PageId) -> Result<Option<StoredPage>, Miss> {
+        |id| Ok(self.0.get(&id).map(|page| StoredPage::decode(id, page.clone())))
     }
 
     /// Stores a collection in pages, and returns its head.
@@ -27,7 +27,10 @@ impl Pages {
         let sealed = paged.seal(Generation::of_key(Dot { actor: Actor(1), seq: self.1 }));
         for (id, page) in sealed.pages {
             match page {
-                Some(page) => drop(self.0.insert(id, page)),
+                Some(page) => {
+                    assert_eq!(StoredPage::decode(id, page.bytes().clone()), page);
+                    self.0.insert(id, page.bytes().clone());
+                }
                 None => assert!(self.0.remove(&id).is_some() || id.number == 0),
             }
         }
@@ -42,6 +45,10 @@ impl Pages {
         let children = children(id, self.0[&id].clone());
         children.into_iter().flat_map(|(child, _)| self.below(child)).chain([id]).collect()
     }
+}
+
+fn cell((key, value): &Pair) -> Cell<'_> {
+    (key, value)
 }
 
 /// Mostly short bytes, and sometimes more than a page with a long common prefix.
@@ -65,21 +72,24 @@ fn change(paged: &mut Paged, pages: &Pages, model: &mut [Vec<Pair>; 2], seed: u6
         }
         (0, 6..=15) if rank < model.len() => {
             let pair = (Bytes::new(), value);
-            let old = paged.put(source, tree, (Place::Rank(rank), &pair)).unwrap();
-            assert_eq!(old, Some(std::mem::replace(&mut model[rank], pair)));
+            let old = paged.put(source, tree, (Place::Rank(rank), cell(&pair))).unwrap();
+            assert_eq!(old, Some(std::mem::replace(&mut model[rank], pair).1));
         }
         (0, _) => {
             model.insert(rank, (Bytes::new(), value));
-            paged.insert_at(source, tree, (rank, &model[rank])).unwrap();
+            paged.insert_at(source, tree, (rank, cell(&model[rank]))).unwrap();
         }
         (_, 6..=25) => {
-            assert_eq!(paged.remove(source, tree, &key), Ok(found.ok().map(|it| model.remove(it))));
+            assert_eq!(
+                paged.remove(source, tree, &key),
+                Ok(found.ok().map(|it| model.remove(it).1))
+            );
         }
         (_, _) => {
             let (rank, pair) = (found.unwrap_or_else(|rank| rank), (key.clone(), value));
             assert_eq!(paged.rank(source, tree, &key), Ok(rank));
-            let old = paged.put(source, tree, (Place::Key(&key), &pair));
-            assert_eq!(old, Ok(found.ok().map(|it| model.remove(it))));
+            let old = paged.put(source, tree, (Place::Key(&key), cell(&pair)));
+            assert_eq!(old, Ok(found.ok().map(|it| model.remove(it).1)));
             model.insert(rank, pair);
         }
     }
@@ -100,7 +110,7 @@ fn the_trees_agree_with_a_vector_and_leak_no_page() {
             for _ in 0..random.random_range(1..20) {
                 change(&mut paged, &pages, &mut model, random.random());
             }
-            deepest = paged.roots().map(|(_, root)| root.level).fold(deepest, u8::max);
+            deepest = paged.pages.roots.iter().map(|root| root.page.level).fold(deepest, u8::max);
             payload = if paged.needs_pages(u64::MAX) {
                 pages.store(paged)
             } else {
@@ -127,7 +137,7 @@ fn list(length: usize) -> (Pages, Paged) {
     let (mut pages, mut paged) = (Pages::default(), Paged::open(Kind::List, "".into(), page_bytes));
     let pair = (Bytes::new(), vec![b'e'; 100].into());
     for rank in 0..length {
-        paged.insert_at(&mut pages.source(), Tree(0), (rank, &pair)).unwrap();
+        paged.insert_at(&mut pages.source(), Tree(0), (rank, cell(&pair))).unwrap();
     }
     let head = pages.store(paged);
     (pages, Paged::open(Kind::List, head, page_bytes))
@@ -142,7 +152,7 @@ fn a_push_and_a_trim_touch_few_pages_of_a_long_list() {
         reads += 1;
         pages.source()(id)
     };
-    paged.insert_at(source, Tree(0), (20_000, &(Bytes::new(), "last".into()))).unwrap();
+    paged.insert_at(source, Tree(0), (20_000, (b"", b"last"))).unwrap();
     paged.remove_range(source, Tree(0), 5..19_000).unwrap();
     assert!(paged.written_bytes() < 20_000 && !paged.detached.is_empty());
     assert!(reads <= 7, "{reads}");
@@ -154,13 +164,14 @@ fn a_lost_stale_or_cut_page_is_damage_and_never_a_shorter_collection() {
     let mut pages = old.clone();
     for rank in 0..3_000 {
         let pair = (Bytes::new(), vec![b'n'; 100].into());
-        paged.put(&mut old.source(), Tree(0), (Place::Rank(rank), &pair)).unwrap();
+        paged.put(&mut old.source(), Tree(0), (Place::Rank(rank), cell(&pair))).unwrap();
     }
     let paged = Paged::open(Kind::List, pages.store(paged), PAGE_BYTES);
     let ids = pages.0.keys().sample(&mut Xoshiro256PlusPlus::seed_from_u64(1), 10);
     for &id in ids.into_iter().chain([&paged.head.generation.anchor()]) {
         let cut = pages.0[&id].slice(..pages.0[&id].len().saturating_sub(102));
         for wrong in [None, Some(old.0[&id].clone()), Some(cut)] {
+            let wrong = wrong.map(|page| StoredPage::decode(id, page));
             let source = &mut |it| if it == id { Ok(wrong.clone()) } else { pages.source()(it) };
             assert_eq!(paged.clone().range(source, Tree(0), 0..usize::MAX), Err(Miss::Damaged));
         }
@@ -173,7 +184,7 @@ fn a_walk_over_cold_pages_starts_again_only_a_few_times() {
     let (mut pages, mut list) = (Pages::default(), Paged::open(Kind::List, Bytes::new(), 1_024));
     for rank in 0..LENGTH {
         let pair = (Bytes::new(), format!("{rank:040}").into());
-        list.insert_at(&mut pages.source(), Tree(0), (rank, &pair)).unwrap();
+        list.insert_at(&mut pages.source(), Tree(0), (rank, cell(&pair))).unwrap();
     }
     let head = pages.store(list);
     assert!(pages.0.len() > 1_000);
@@ -189,5 +200,38 @@ fn a_walk_over_cold_pages_starts_again_only_a_few_times() {
             ranks.all(|rank| list.get(source, Tree(0), Place::Rank(rank)).is_ok())
         };
         assert!((0..30).any(ends), "forward: {is_forward}");
+    }
+}
+
+#[test]
+fn removing_by_key_does_the_same_as_removing_by_rank() {
+    let (mut pages, mut hash) = (Pages::default(), Paged::open(Kind::Hash, "".into(), PAGE_BYTES));
+    let mut keys: Vec<_> = (0..200_u64).map(u64::to_be_bytes).collect();
+    for key in &keys {
+        hash.put(&mut pages.source(), Tree(0), (Place::Key(key), (key, b"value"))).unwrap();
+    }
+    let mut by_key = Paged::open(Kind::Hash, pages.store(hash), PAGE_BYTES);
+    let mut by_rank = by_key.clone();
+    for last in (0..keys.len()).rev() {
+        let rank = [0, last, last / 3][last % 3];
+        by_key.remove(&mut pages.source(), Tree(0), &keys.remove(rank)).unwrap();
+        by_rank.remove_range(&mut pages.source(), Tree(0), rank..rank + 1).unwrap();
+        assert_eq!(by_key, by_rank);
+    }
+}
+
+#[test]
+fn a_head_reads_back_as_it_was_written() {
+    for front in [0, 1, -1, 300, i64::MIN, i64::MAX] {
+        let head = Head {
+            generation: Generation::of_key(Dot { actor: Actor(u64::MAX), seq: 77 }),
+            version: u32::MAX,
+            bytes: 1 << 30,
+            lengths: [1, 127, 128, 0, 20_000, 6],
+            changes: Changes { added: 7, removed: 800, front, in_middle: 9 },
+        };
+        let stored = head.encode();
+        assert_eq!(Head::decode(Kind::List, &stored), Some(head));
+        assert_eq!(Head::decode(Kind::List, &stored[..stored.len() - 1]), None);
     }
 }

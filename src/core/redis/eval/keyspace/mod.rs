@@ -11,8 +11,6 @@ pub(super) mod journal;
 pub(super) mod meter;
 pub(super) mod stored;
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -30,6 +28,7 @@ use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
     SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
 };
+use crate::ordering::SmallMap;
 use crate::redis::notifications::KeyEvent;
 use crate::redis::{Arguments, Refusal, aborted, pubsub};
 use journal::{Edit, Journal, state_of};
@@ -43,7 +42,7 @@ type KeySource<'a> = dyn FnMut(&Key) -> Option<(Key, Option<Stored>)> + 'a;
 
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
-    keys: BTreeMap<Key, KeyState>,
+    keys: SmallMap<Key, KeyState>,
     /// Whether it began with more keys than a request may name.
     is_large: bool,
     /// The missing keys, in the order of their first use.
@@ -58,7 +57,7 @@ pub(crate) struct Keyspace<'k> {
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
     /// `None` unless keyspace events are wanted.
-    journal: Option<Journal>,
+    journal: Option<Box<Journal>>,
     meter: Meter,
     random: Xoshiro256PlusPlus,
     /// The source that the current command names, if it is an EVALSHA.
@@ -112,7 +111,7 @@ impl<'k> Keyspace<'k> {
         environment: Environment,
         keys: impl Iterator<Item = (&'a Key, Option<Stored>)>,
     ) -> Self {
-        let (mut states, meter) = (BTreeMap::new(), Meter::default());
+        let (mut states, meter) = (SmallMap::default(), Meter::default());
         for (key, stored) in keys {
             let stored = stored.filter(|it| !(1..=environment.unix_ms).contains(&it.expiry_ms));
             states.insert(key.clone(), KeyState::new(stored));
@@ -150,8 +149,9 @@ impl<'k> Keyspace<'k> {
     }
 
     /// Makes it collect keyspace events, if they are wanted.
-    pub(crate) fn with_events(self, are_wanted: bool) -> Self {
-        Self { journal: are_wanted.then(Journal::default), ..self }
+    pub(crate) fn with_events(mut self, are_wanted: bool) -> Self {
+        self.journal = are_wanted.then(Box::default);
+        self
     }
 
     /// The keyspace events of the commands that have run.
@@ -194,7 +194,9 @@ impl<'k> Keyspace<'k> {
 
     /// Its keys from this one on, each with its type if it has a value.
     pub(super) fn loaded_from(&self, first: &Key) -> impl Iterator<Item = (&Key, Option<Kind>)> {
-        self.keys.range(first..).map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
+        self.keys
+            .iter_from(first)
+            .map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
     }
 
     pub(in crate::redis) fn feature_level(&self) -> u32 {
@@ -228,7 +230,7 @@ impl<'k> Keyspace<'k> {
     /// The keys that have changed.
     pub(crate) fn into_effects(self) -> impl Iterator<Item = (Key, Effect)> + use<> {
         let environment = self.environment;
-        let changed = self.keys.into_iter().filter(|(_, state)| state.change != Change::None);
+        let changed = self.keys.into_entries().filter(|(_, state)| state.change != Change::None);
         changed.map(move |(key, KeyState { stored, change, .. })| {
             let effect = |it: Stored| it.into_effect(&environment, change == Change::Expiry);
             (key, stored.map_or(Effect::Delete, effect))

@@ -26,17 +26,18 @@ pub(super) fn range(
     tree: Tree,
     ranks: Range<usize>,
 ) -> Result<Vec<Member>, Fault> {
-    Ok(set.range(tree, ranks)?.iter().map(|pair| Member::of(tree, pair)).collect())
+    let pairs = set.range(tree, ranks)?;
+    let mut members = Vec::with_capacity(pairs.len());
+    members.extend(pairs.into_iter().map(|pair| Member::from_pair(tree, pair)));
+    Ok(members)
 }
 
 /// Adds a member or changes its score.
-pub(super) fn insert(set: &mut Cursor<'_>, member: &Member) -> Result<(), Fault> {
-    let (name, score) = member.pair(BY_NAME);
-    if let Some(old) = set.insert(BY_NAME, name.clone(), score)? {
-        remove_from(set, BY_SCORE, &Member::of(BY_NAME, &(name, old)))?;
+pub(super) fn insert(set: &mut Cursor<'_>, name: &[u8], score: Score) -> Result<(), Fault> {
+    if let Some(old) = set.insert(BY_NAME, name, score.ordinal().to_be_bytes())? {
+        set.remove(BY_SCORE, &sorted_set::key_by_score(sorted_set::score(&old), name))?;
     }
-    let (key, value) = member.pair(BY_SCORE);
-    set.insert(BY_SCORE, key, value).map(drop)
+    set.insert(BY_SCORE, sorted_set::key_by_score(score, name), b"").map(drop)
 }
 
 /// Removes a member, and returns whether it was there.

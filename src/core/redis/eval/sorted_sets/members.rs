@@ -1,5 +1,7 @@
 //! The commands that name members of a sorted set or pick them at random.
 
+use smallvec::SmallVec;
+
 use super::{access, reply};
 use crate::api::Rejection;
 use crate::api::collection::Kind::SortedSet;
@@ -78,19 +80,19 @@ pub(super) fn add(
     is_increment: bool,
 ) -> Outcome {
     let ((options, first), meter) = (AddOptions::parse(arguments, is_increment)?, keyspace.meter());
-    let mut given = Vec::new();
+    let mut given = SmallVec::<[_; 2]>::new();
     for index in (first..arguments.len()).step_by(2) {
         meter.spend(double::parsing_steps(arguments.at(index)))?;
         let score = double::parse_score(arguments.at(index)).ok_or(Rejection::NotAFloat)?;
-        given.push(Member { name: arguments.bytes(index + 1), score });
+        given.push((arguments.at(index + 1), score));
     }
     keyspace.open(&arguments.key(1)?, SortedSet, |set| {
         let (mut count, mut new) = (0, None);
-        for Member { name, score } in given {
-            let old = access::score(set, &name)?;
+        for &(name, score) in &given {
+            let old = access::score(set, name)?;
             new = options.new_score(old, score)?;
             if let Some(score) = new.filter(|_| new != old) {
-                access::insert(set, &Member { name, score })?;
+                access::insert(set, name, score)?;
                 count += usize::from(old.is_none() || options.counts_changes);
             }
         }

@@ -84,6 +84,7 @@ impl Consensus {
             anti_entropy,
             client: &mut self.client,
             snapshots: &mut self.snapshots,
+            page_cache: &mut self.page_cache,
             other_result_bytes: self.result_bytes - log.result_bytes(),
             other_recent_bytes: self.recent_bytes - log.recent_bytes(),
             page_bytes: self.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::workspace::Workspace;
 use crate::api::Reply;
 use crate::api::collection::paged::{
-    Generation, Head, Miss, PageId, PageSource, Paged, Place, children,
+    Generation, Head, Miss, PageId, PageSource, Paged, Place, StoredPage,
 };
 use crate::api::collection::{Kind, Pair, Tree};
 use crate::causality::Dot;
@@ -60,7 +60,8 @@ impl Directory<'_> {
     ) -> Result<R, Miss> {
         let source = &mut |id| workspace.page(store, id);
         let stored = source(PageId::DIRECTORY);
-        let mut attempt = |payload: Option<Bytes>| {
+        let mut attempt = |value: Option<StoredPage>| {
+            let payload = value.map(|it| it.bytes().clone());
             let trees = Paged::open(Kind::List, payload.unwrap_or_default(), workspace.page_bytes);
             let mut directory = Directory { trees, source: &mut *source, deleted: Vec::new() };
             work(&mut directory).map(|result| (result, directory.trees, directory.deleted))
@@ -80,7 +81,8 @@ impl Directory<'_> {
             } else {
                 trees.inline(&mut |_| Err(Miss::Cold))?
             };
-            workspace.put_pages([(PageId::DIRECTORY, (!is_empty).then_some(payload))]);
+            let value = (!is_empty).then(|| StoredPage::decode(PageId::DIRECTORY, payload));
+            workspace.put_pages([(PageId::DIRECTORY, value)]);
         }
         workspace.put_pages(deleted.into_iter().map(|id| (id, None)));
         Ok(result)
@@ -95,7 +97,7 @@ impl Directory<'_> {
     }
 
     fn put(&mut self, tree: Tree, pair: &Pair) -> Result<(), Miss> {
-        self.trees.put(self.source, tree, (Place::Key(&pair.0), pair)).map(drop)
+        self.trees.put(self.source, tree, (Place::Key(&pair.0), (&pair.0, &pair.1))).map(drop)
     }
 
     /// Deletes some garbage. The inner pages below it become garbage in turn.
@@ -119,7 +121,7 @@ impl Directory<'_> {
                 Err(Miss::Damaged) => None,
                 page => page?,
             };
-            for (child, is_leaf) in page.into_iter().flat_map(|page| children(id, page)) {
+            for (child, is_leaf) in page.into_iter().flat_map(|page| page.children(id)) {
                 if !is_leaf {
                     self.add_garbage(child)?;
                 } else if !planted(ExtraBug::CollectorSkipsLeaves) {

@@ -1,11 +1,11 @@
 //! The pages that the commands of one entry read and write. Each is stored once for all of them.
 
-use bytes::Bytes;
-
 use super::directory::Directory;
 use super::workspace::{Effects, Workspace};
 use crate::api::collection::Kind;
-use crate::api::collection::paged::{Generation, Head, Miss, PageId, PageSource, Paged};
+use crate::api::collection::paged::{
+    Generation, Head, Miss, PageId, PageSource, Paged, StoredPage,
+};
 use crate::api::{Fault, Reply};
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
@@ -23,16 +23,20 @@ impl Workspace {
         &self,
         store: &mut PageSource<'_>,
         id: PageId,
-    ) -> Result<Option<Bytes>, Miss> {
+    ) -> Result<Option<StoredPage>, Miss> {
         self.pages.get(&id).map_or_else(|| store(id), |page| Ok(page.clone()))
     }
 
     /// Writes pages, and with `None` deletes them.
-    pub(super) fn put_pages(&mut self, pages: impl IntoIterator<Item = (PageId, Option<Bytes>)>) {
-        let size = |page: Option<Bytes>| size_of::<Key>() + page.map_or(0, |page| page.len());
+    pub(super) fn put_pages(
+        &mut self,
+        pages: impl IntoIterator<Item = (PageId, Option<StoredPage>)>,
+    ) {
+        let size =
+            |page: Option<&StoredPage>| size_of::<Key>() + page.map_or(0, |it| it.bytes().len());
         for (id, page) in pages {
-            self.bytes += size(page.clone());
-            self.bytes -= self.pages.insert(id, page).map_or(0, size);
+            self.bytes += size(page.as_ref());
+            self.bytes -= self.pages.insert(id, page).map_or(0, |old| size(old.as_ref()));
         }
     }
 
@@ -77,7 +81,9 @@ impl Workspace {
                 garbage.iter().try_for_each(|&id| directory.add_garbage(id))
             })?;
         }
-        self.put_pages(pages);
+        if !pages.is_empty() {
+            self.put_pages(pages);
+        }
         Ok(self.apply_all(effects))
     }
 }

@@ -1,7 +1,5 @@
 //! The commands against the results that Redis documents, and against `long double` in C.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use proptest::prelude::*;
 
@@ -10,6 +8,7 @@ use crate::api::transaction::{Impact, Listing, Statement, Transaction};
 use crate::api::{Expiry, Rejection};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::PartitionId;
+use crate::ordering::SmallMap;
 use crate::redis::eval::Stop;
 use crate::redis::numbers;
 use crate::time::Hlc;
@@ -26,7 +25,7 @@ fn holding(value: Option<&'static str>, expiry_ms: u64) -> Workspace {
     let dot = Dot { actor: Actor(u64::MAX), seq: 7 };
     let entry = value.map(|it| Entry { expiry_ms, ..Entry::register(dot, Hlc(1), it.into()) });
     let object = Object { entries: entry.into_iter().collect(), ctx: [dot].into_iter().collect() };
-    Workspace::new(PartitionId(0), (NOW_MS, Hlc(2)), start, BTreeMap::from([(key(), object)]))
+    Workspace::new(PartitionId(0), (NOW_MS, Hlc(2)), start, SmallMap::Inline(Some((key(), object))))
 }
 
 fn set(workspace: &mut Workspace, condition: Condition) -> Reply {

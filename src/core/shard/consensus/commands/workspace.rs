@@ -24,10 +24,11 @@ use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
-use crate::shard::consensus::pages::Pages;
+use crate::shard::consensus::page_cache::WrittenPages;
 use crate::shard::protocol::ReplicaItem;
 use crate::time::Hlc;
 
@@ -67,13 +68,15 @@ pub(crate) struct Workspace {
     /// The last dot that was given out.
     last: Dot,
     /// What was read of each key, with its full context, and the writes since.
-    objects: BTreeMap<Key, Object>,
+    objects: SmallMap<Key, Object>,
     /// The dots of the writes of each key.
-    written: BTreeMap<Key, Vec<Dot>>,
+    written: SmallMap<Key, Vec<Dot>>,
     /// What the written keys held before; `None` unless a snapshot needs that.
     pub(crate) replaced: Option<BTreeMap<Key, Object>>,
     /// The pages of collections that commands wrote.
-    pub(crate) pages: Pages,
+    pub(crate) pages: WrittenPages,
+    /// The records of those pages, once all commands have run.
+    page_items: Vec<ReplicaItem>,
     pub(crate) page_bytes: usize,
     /// Bytes of the values that commands wrote, and of the results of transactions.
     pub(super) bytes: usize,
@@ -98,7 +101,7 @@ impl Workspace {
         partition: PartitionId,
         (unix_ms, hlc): (u64, Hlc),
         last: Dot,
-        objects: BTreeMap<Key, Object>,
+        objects: SmallMap<Key, Object>,
     ) -> Self {
         Self {
             partition,
@@ -326,6 +329,21 @@ impl Workspace {
         self.replace(key, entry);
     }
 
+    /// Writes or deletes the records of pages, each of which replaces the object `unread`.
+    pub(crate) fn write_pages(
+        &mut self,
+        records: impl Iterator<Item = (Key, Option<Bytes>)>,
+        unread: &Object,
+    ) {
+        self.page_items.extend(records.map(|(key, value)| {
+            self.last.seq += 1;
+            let entry = value.map(|payload| Entry::register(self.last, self.hlc, payload));
+            let mut object = Object { entries: Vec::from_iter(entry), ctx: unread.ctx.clone() };
+            object.ctx.raise_to(self.last);
+            ReplicaItem { key, object, dots: vec![self.last], stamp: None }
+        }));
+    }
+
     /// Gives a key back a version that it once had, under a new dot.
     pub(crate) fn restore(&mut self, key: &Key, entry: Option<Entry>) {
         match entry {
@@ -347,11 +365,14 @@ impl Workspace {
 
     /// One item for each key that was written.
     pub(crate) fn into_items(mut self) -> Vec<ReplicaItem> {
-        let item = |(key, dots)| {
-            let object = self.objects.remove(&key).expect("what was written is in the workspace");
-            ReplicaItem { key, object, dots, stamp: None }
-        };
-        self.written.into_iter().map(item).collect()
+        // The results of the round usually follow as one more item.
+        let mut items = Vec::with_capacity(self.written.len() + self.page_items.len() + 1);
+        for (key, dots) in self.written.into_entries() {
+            let object = self.objects.get_mut(&key).expect("what was written is in the workspace");
+            items.push(ReplicaItem { key, object: std::mem::take(object), dots, stamp: None });
+        }
+        items.append(&mut self.page_items);
+        items
     }
 
     fn replace(&mut self, key: &Key, mut entry: Option<Entry>) -> Dot {
@@ -375,7 +396,10 @@ impl Workspace {
     /// Gives the next dot to a key.
     fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
         self.last.seq += 1;
-        self.written.entry(key.clone()).or_default().push(self.last);
+        match self.written.get_mut(key) {
+            Some(dots) => dots.push(self.last),
+            None => self.written.insert(key.clone(), vec![self.last]),
+        }
         let object = self.objects.get_mut(key).expect("a key is read before it is written");
         object.ctx.raise_to(self.last);
         (self.last, object)

@@ -13,6 +13,7 @@ use crate::causality::{ActorExt, Dot, Entry, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::LOG_SLOT_BYTES;
 use crate::marks::sometimes;
+use crate::ordering::SmallMap;
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::commands::Workspace;
 use crate::shard::consensus::env::Env;
@@ -193,7 +194,12 @@ fn has_plain_value(object: &Object) -> bool {
 }
 
 fn workspace_after(env: &mut Env<'_, '_>, last: Dot) -> Workspace {
-    Workspace::new(env.partition, (env.cx.now.unix_ms, env.cx.timestamp()), last, BTreeMap::new())
+    Workspace::new(
+        env.partition,
+        (env.cx.now.unix_ms, env.cx.timestamp()),
+        last,
+        SmallMap::default(),
+    )
 }
 
 /// Brings a key into the workspace. Returns `None` while waiting for the disk.

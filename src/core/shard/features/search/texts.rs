@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::feed::IndexFeed;
 use crate::api::collection::Kind;
-use crate::api::collection::paged::{Head, Miss, Paged, Patched};
+use crate::api::collection::paged::{Head, Miss, Paged, read_page};
 use crate::api::convergent::chunks::{chunk_key, members_in, searchable};
 use crate::api::convergent::spans::{Size, is_split};
 use crate::causality::Object;
@@ -103,7 +103,7 @@ impl TextRead {
                 let mut page = self.record(cx, page_key(tokens, id))?;
                 Ok(page.entries.pop().map(|newest| newest.payload))
             };
-            let mut source = |id| Ok(Patched::read(records, id)?.map(|it| it.page));
+            let mut source = |id| read_page(records, id);
             let head = entry.payload.clone();
             entry.payload =
                 Paged::open(Kind::of(entry), head, COLLECTION_PAGE_BYTES).excerpt(&mut source)?;

@@ -83,7 +83,7 @@ fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         for member in members {
             let old = access::score(set, &member.name)?;
             if old.map_or(!only_existing, |old| !only_new && old != member.score) {
-                access::insert(set, &member)?;
+                access::insert(set, &member.name, member.score)?;
                 count += usize::from(old.is_none() || counts_changes);
             }
         }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use super::majority_read::Snapshot;
 use super::snapshot_requests;
+use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
 use crate::api::{Command, Fault, Reply, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
+use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
 use crate::redis::notifications::KeyEvent;
@@ -22,11 +24,12 @@ use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
 use crate::shard::consensus::log::Replica;
-use crate::shard::consensus::pages::{ColdPages, Pages, ReadPages};
+use crate::shard::consensus::page_cache::Position;
+use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::consensus::results::RoundResults;
 use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
-    EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
+    Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
 
 /// The steps that a script is charged for each further round, which bounds their number.
@@ -39,9 +42,11 @@ pub(crate) struct Evaluation<'a> {
     /// What was read, without the objects, which are in the workspace.
     snapshot: Snapshot,
     results: RoundResults<'a>,
-    read_pages: ReadPages,
+    ballot: Ballot,
+    /// The records of the pages that were written, once all requests have run.
+    page_records: Pages,
     /// The keys that commands have looked at.
-    seen: BTreeSet<Key>,
+    seen: SmallMap<Key, ()>,
     /// The bytes of the keys that were read after the round began; `None` if there are none.
     late_bytes: Option<usize>,
     /// What was read, if the round is an offer.
@@ -73,8 +78,21 @@ impl<'a> Evaluation<'a> {
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results =
             RoundResults::new(&replica.results, recent, position, env.cx.view.has_level_3());
-        let (read_pages, seen) = Default::default();
-        Self { workspace, head, snapshot, results, read_pages, seen, late_bytes: None, basis }
+        let ballot = replica.highest;
+        env.page_cache
+            .begin_round(env.partition, Position { ballot, entry: head.id, last: head.last });
+        let (page_records, seen) = Default::default();
+        Self {
+            workspace,
+            head,
+            snapshot,
+            results,
+            ballot,
+            page_records,
+            seen,
+            late_bytes: None,
+            basis,
+        }
     }
 
     /// Whether the entry and the turn have room for another request.
@@ -95,9 +113,10 @@ impl<'a> Evaluation<'a> {
 
     /// Turns the written pages into records, and returns the records. No request may follow.
     pub(crate) fn seal_pages(&mut self, env: &mut Env<'_, '_>) -> &Pages {
-        let written = std::mem::take(&mut self.workspace.pages);
-        self.workspace.pages = self.read_pages.records(env, written);
-        &self.workspace.pages
+        if !self.workspace.pages.is_empty() {
+            self.page_records = env.seal_pages(std::mem::take(&mut self.workspace.pages));
+        }
+        &self.page_records
     }
 
     /// Whether a request has read keys that the answers of the replicas do not cover.
@@ -174,6 +193,8 @@ impl<'a> Evaluation<'a> {
         if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
             // The page may be that of a later leader, so the ballot must be confirmed once more.
             self.late_bytes.get_or_insert(0);
+            // A repair replaces a page without the log.
+            env.page_cache.forget(env.partition);
             return Ok(Some(reply));
         }
         if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
@@ -184,7 +205,8 @@ impl<'a> Evaluation<'a> {
             }
         }
         if !is_blind {
-            self.seen.extend(command.keys().filter(|key| !self.workspace.is_written(key)).cloned());
+            let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
+            unwritten.for_each(|key| self.seen.insert(key.clone(), ()));
         }
         if !job.has_session {
             drop_events(&mut reply);
@@ -218,16 +240,17 @@ impl<'a> Evaluation<'a> {
         let workspace = &mut self.workspace;
         if let Command::GetContents { key } | Command::GetSearchable { key } = command {
             let is_for_search = matches!(command, Command::GetSearchable { .. });
-            let store = &mut |id| self.read_pages.read(env, pages, id);
+            let store = &mut |id| env.read_page(pages, id);
             Some(commands::read_contents(workspace, store, key, is_for_search))
         } else if let Command::GetPart(download) = command {
-            let store = &mut |id| self.read_pages.read(env, pages, id);
+            // A check must see the stored records, and an export should not fill the cache.
+            let store = &mut |id| read_page(&mut |id| pages.read(env, id), id);
             Some(commands::read_part(workspace, store, download))
         } else if let Command::Snapshot(request) = command {
             Some(snapshot_requests::run(env, (workspace, pages), request))
         } else if let Command::SetPart(upload) = command {
             workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
-            let store = &mut |id| self.read_pages.read(env, pages, id);
+            let store = &mut |id| env.read_page(pages, id);
             Some(commands::write_part(workspace, store, upload))
         } else {
             None
@@ -266,7 +289,7 @@ impl<'a> Evaluation<'a> {
             self.basis.iter_mut().for_each(|basis| basis.push(KeyBasis::new(key, &object)));
             Some(object)
         };
-        let store = &mut |id| self.read_pages.read(&mut env.borrow_mut(), pages, id);
+        let store = &mut |id| env.borrow_mut().read_page(pages, id);
         let result = commands::run_transaction(
             &mut self.workspace,
             (store, read_late),
@@ -302,7 +325,7 @@ impl<'a> Evaluation<'a> {
         corrupt: &BTreeSet<Key>,
     ) -> Option<Reply> {
         let view = env.cx.view;
-        let store = &mut |id| self.read_pages.read(env, pages, id);
+        let store = &mut |id| env.read_page(pages, id);
         let mut swept =
             commands::run_sweep(sweep, &mut self.workspace, store, |key| corrupt.contains(key))
                 .ok()??;
@@ -312,7 +335,8 @@ impl<'a> Evaluation<'a> {
                 swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
         }
         if swept.found_garbage {
-            self.seen.extend(sweep.keys.iter().filter(|key| !corrupt.contains(key)).cloned());
+            let checked = sweep.keys.iter().filter(|key| !corrupt.contains(key));
+            checked.for_each(|key| self.seen.insert(key.clone(), ()));
         }
         Some(swept.into_reply())
     }
@@ -324,19 +348,15 @@ impl<'a> Evaluation<'a> {
         id: EntryId,
     ) -> (Option<Arc<LogEntry>>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
-        for key in &seen {
+        for key in seen.keys() {
             workspace.settle(key, !snapshot.unsettled.contains(key));
         }
         for read in basis.iter_mut().flatten() {
             read.is_written = workspace.is_written(&read.key);
         }
-        if !workspace.pages.is_empty() {
-            let unread = env.unread_page();
-            for (id, page) in std::mem::take(&mut workspace.pages) {
-                let key = env.page_key(id);
-                workspace.insert(key.clone(), unread.clone());
-                workspace.write_internal(&key, page);
-            }
+        if !self.page_records.is_empty() {
+            let records = self.page_records.into_iter().map(|(id, it)| (env.page_key(id), it));
+            workspace.write_pages(records, &env.unread_page());
         }
         let is_empty = workspace.last() == head.last && results.is_empty();
         if env.has_snapshots() {
@@ -345,11 +365,15 @@ impl<'a> Evaluation<'a> {
                 (workspace.replaced.take().unwrap_or_default(), env.cx.memory.snapshot_bytes());
             env.snapshots.end_round(env.partition, position, &replaced, bytes_max);
         }
+        let ballot = self.ballot;
         if is_empty {
+            env.page_cache
+                .end_round(env.partition, Position { ballot, entry: head.id, last: head.last });
             return (None, basis);
         }
         let (window, mut carrier) = results.write(env, &mut workspace);
         let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
+        env.page_cache.end_round(env.partition, Position { ballot, entry: id, last });
         let mut items = workspace.into_items();
         for item in &mut items {
             if let Some(later) = snapshot.later.get(&item.key) {

@@ -16,6 +16,7 @@ use crate::hash::Key;
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
+use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
@@ -36,7 +37,7 @@ pub(crate) struct Snapshot {
     /// The timestamp of the round, taken when the local read ends.
     pub(crate) hlc: Hlc,
     /// What commands see of each key.
-    pub(crate) objects: BTreeMap<Key, Object>,
+    pub(crate) objects: SmallMap<Key, Object>,
     /// Keys whose merged value is not yet on a majority.
     pub(crate) unsettled: BTreeSet<Key>,
     /// The result of the second read, for the keys that had one.

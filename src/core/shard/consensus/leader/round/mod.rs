@@ -227,7 +227,7 @@ impl Check {
         let (ballot, next) = (proposer.term.ballot, proposer.next_serial());
         let mut late = BTreeMap::new();
         let Self::Majority(read) = self else { return Some(RoundIds::new(ballot, next, late)) };
-        for (key, object) in &snapshot.objects {
+        for (key, object) in snapshot.objects.iter() {
             let is_deleted = |serial| object.ctx.covers(ballot.round_id(serial).deleting_marker());
             if snapshot.late.contains(key) || is_deleted(read.serial) {
                 late.insert(key.clone(), next);

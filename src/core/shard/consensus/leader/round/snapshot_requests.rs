@@ -2,7 +2,7 @@
 
 use rand::RngExt as _;
 
-use crate::api::collection::paged::{Head, Patched};
+use crate::api::collection::paged::{Head, read_page};
 use crate::api::{Fault, Page, Reply, SnapshotAction, SnapshotRequest};
 use crate::hash::{BucketId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
@@ -46,7 +46,7 @@ pub(super) fn run(
                 let kept = former.and_then(|it| it.pages.get(&page)).cloned();
                 kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
             };
-            let source = &mut |page| Ok(Patched::read(records, page)?.map(|it| it.page));
+            let source = &mut |page| read_page(records, page);
             match commands::part_of(read, (source, workspace.page_bytes), download) {
                 // A page that anti-entropy has replaced first was not kept.
                 Err(Stop::Aborted(Fault::Damaged { .. })) if has_changed => {
