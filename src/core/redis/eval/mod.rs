@@ -198,6 +198,6 @@ fn unknown(arguments: Arguments<'_>) -> Fault {
     aborted(format!("the leader of the partition does not know '{}'", arguments.shown(0, 32)))
 }
 
-fn decimal(number: impl Into<i128>) -> Bytes {
-    number.into().to_string().into()
+fn decimal(number: impl itoa::Integer) -> Bytes {
+    Box::<[u8]>::from(itoa::Buffer::new().format(number).as_bytes()).into()
 }

@@ -5,8 +5,8 @@
 //! gets at most a share of the shard's budget if that is less.
 
 use crate::limits::{
-    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX,
-    SNAPSHOT_BYTES_MAX,
+    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, PAGE_CACHE_BYTES_MAX, REQUESTS_REMEMBERED,
+    SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX,
 };
 
 /// The memory of a remembered request id, in bytes.
@@ -18,6 +18,7 @@ const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
 const SNAPSHOTS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
+const PAGES_SHARE: usize = 32;
 const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
 const UNDURABLE_SHARE: usize = 8;
@@ -34,7 +35,7 @@ pub(crate) struct MemoryBudget(pub(crate) usize);
 pub(crate) struct MemoryUse {
     /// The purge schedule of the keys with a TTL.
     pub(crate) schedule: usize,
-    /// Request ids, results for retries, cached scripts, the journal and the list of hints.
+    /// Request ids, results for retries, cached scripts and pages, the journal and the list of hints.
     pub(crate) remembered: usize,
     /// The writes that wait for the disk.
     pub(crate) queued: usize,
@@ -82,6 +83,11 @@ impl MemoryBudget {
     /// The bytes of the change feed's journal in one of `shards` shards.
     pub(crate) fn journal_bytes(self, shards: u16) -> usize {
         (JOURNAL_BYTES_MAX / usize::from(shards)).min(self.0 / JOURNAL_SHARE)
+    }
+
+    /// The bytes of decoded pages that the shard's leaders keep.
+    pub(crate) fn page_cache_bytes(self) -> usize {
+        PAGE_CACHE_BYTES_MAX.min(self.0 / PAGES_SHARE)
     }
 
     /// The bytes of scripts that the shard caches.
