@@ -33,6 +33,7 @@ pub use crate::api::value::Evaluated;
 pub(crate) use crate::api::value::{Type, Value};
 pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
+pub use script::sha1_hex;
 
 use crate::api::{Fault, Rejection};
 

@@ -1,6 +1,7 @@
 //! What racers send: single commands, transactions and scripts on the keys of one round.
 
 use peerage_core::limits::DATABASES;
+use peerage_core::redis::sha1_hex;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
@@ -200,6 +201,11 @@ impl Operation {
             Form::Multi | Form::Commit(_) => {
                 [vec![words("MULTI")], commands, vec![words("EXEC")]].concat()
             }
+            Form::Script if commands.len() == 2 => {
+                let source = format!("return {{{}}}", calls());
+                let run = words(&format!("EVALSHA {} 1 {key}", sha1_hex(source.as_bytes())));
+                vec![[words("SCRIPT LOAD"), vec![source]].concat(), run]
+            }
             Form::Script => script(&format!("return {{{}}}", calls()), &[]),
             Form::LoopScript => script(
                 "local replies = {} for i, command in ipairs(cjson.decode(ARGV[1])) do \
@@ -213,7 +219,10 @@ impl Operation {
                 vec![vec![String::from("EVAL"), source, String::from("0")]]
             }
             Form::AbortedScript => {
-                script(&format!("local _ = {{{}}} redis.pcall('flushall')", calls()), &[])
+                // The leader may then lack the script of another racer's EVALSHA.
+                let flush = (commands.len() == 1).then(|| words("SCRIPT FLUSH"));
+                let source = format!("local _ = {{{}}} redis.pcall('flushall')", calls());
+                flush.into_iter().chain(script(&source, &[])).collect()
             }
         };
         let preamble = [format!("SELECT {database}"), format!("KV.CONSISTENCY LEVEL {level}")];
