@@ -17,12 +17,13 @@
 //! The leader answers `Unchanged`, so retries treat it like any request that wrote nothing. The
 //! coordinator then builds the usual reply to a delete.
 
-use crate::api::{Command, Condition, Reply, Written};
-use crate::causality::{Actor, Dot, Object, VersionVector, encode_context};
+use crate::api::{Command, Condition, Reply};
+use crate::causality::{Object, VersionVector, encode_context};
 use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
+use crate::shard::protocol::Copies;
 use crate::shard::protocol::consensus::{Job, Task};
-use crate::shard::protocol::{Copies, byte};
+use crate::shard::replication::write;
 use crate::shard::view::ShardView;
 
 /// The leader's reply.
@@ -42,8 +43,7 @@ pub(super) fn has_nothing_to_delete(object: &Object) -> bool {
     object.entries.is_empty() && !object.ctx.has_retry_markers()
 }
 
-/// Turns [`REPLY`] to a delete into the reply that clients expect. Its dot has the number 0, which
-/// is no event, and its context covers nothing.
+/// Turns [`REPLY`] to a delete into the reply that clients expect. Its context covers nothing.
 pub(super) fn complete_reply(
     reply: &mut Reply,
     task: &Task,
@@ -56,15 +56,8 @@ pub(super) fn complete_reply(
     *reply = if matches!(task, Task::Run(Command::DeleteMany { .. })) {
         Reply::BatchWritten { count: 0, isolated: true, events: Vec::new() }
     } else {
-        Reply::Written(Written {
-            dot: Dot { actor: Actor::of_log(1), seq: 0 },
-            existed: false,
-            context: encode_context(partition, &VersionVector::new()).into(),
-            acks_home: byte(view.replicas(partition).len() / 2 + 1),
-            acks_fallback: 0,
-            siblings: 0,
-            previous: None,
-        })
+        let context = encode_context(partition, &VersionVector::new()).into();
+        write::absent::reply(view.replicas(partition).len() / 2 + 1, context)
     };
 }
 

@@ -75,6 +75,9 @@ pub(crate) fn coordinate(
     let Some(mut admitted) = admit(cx, origin, place, request)? else {
         return Ok(Admission::Blocked);
     };
+    if super::absent::answer_delete(cx, origin, &place, request) {
+        return Ok(Admission::Done);
+    }
     if ConvergentWrite::of(&request.op).is_some() {
         return convergent::coordinate(cx, &admitted, request, asked);
     }

@@ -6,6 +6,7 @@
 //! the next replica on a timeout. Once a leader may have minted a dot, a failure is no longer a
 //! refusal: the outcome is unknown, and the client must read the key before writing it again.
 
+pub(crate) mod absent;
 pub(crate) mod convergent;
 pub(crate) mod forward;
 pub(crate) mod lead;
