@@ -1,0 +1,127 @@
+//! What feature level 5 neither sends nor stores: deletes of absent keys, and unchanged values.
+
+use super::*;
+use crate::api::{Attempt, Condition, Consistency};
+use crate::shard::tests::harness::world::delete;
+
+fn large() -> String {
+    "v".repeat(10_000)
+}
+
+fn through_log(command: Command) -> Request {
+    Request::new(Op::Conditional(Box::new(command)))
+}
+
+fn set_large() -> Request {
+    let (value, expiry, condition) = (large().into(), Expiry::Never, Condition::Always);
+    through_log(Command::Set { key: counter(), value, expiry, condition })
+}
+
+fn getex() -> Request {
+    let (expiry, only_if) = (Expiry::After(1 << 30), OnlyIf::default());
+    Request { previous: true, ..through_log(Command::Expire { key: counter(), expiry, only_if }) }
+}
+
+/// Deletes an absent key, and returns whether that took a dot.
+fn is_written(world: &mut World, request: Request) -> bool {
+    let reply = world.call(0, request);
+    reply.written().filter(|it| !it.existed).expect("the key is absent").dot.seq > 0
+}
+
+#[track_caller]
+fn assert_renewed_everywhere(world: &mut World) {
+    pass(world, 100);
+    for node in 0..3 {
+        assert_eq!(value(world, node), Some(large()), "node {node}");
+        assert!(world.table(node, &counter()).holds(&counter()).has_expiry(), "node {node}");
+    }
+}
+
+#[test]
+fn a_delete_of_an_absent_key_is_written_only_if_it_has_more_to_do() {
+    let (mut world, plain) = (upgraded_world(1), || delete(&Key::plain("absent")));
+    assert!(!is_written(&mut world, plain()));
+    for request in [
+        Request { level: Consistency::All, ..plain() },
+        Request { session: Some(Box::default()), ..plain() },
+        Request { request_id: Some(RequestId(1 << 64)), ..plain() },
+    ] {
+        assert!(is_written(&mut world, request.clone()), "{request:?}");
+    }
+    assert!(is_written(&mut super::world(200).at_level(4), plain()));
+}
+
+#[test]
+fn the_only_replica_does_not_write_a_delete_of_an_absent_key() {
+    let mut world = World::new(1, 1, 1, 1, 1, Faults::default());
+    let plain = || Request { context: false, ..delete(&counter()) };
+    assert!(!is_written(&mut world, plain()));
+    world.call(0, put(&counter(), "1", WriteContext::Known));
+    assert!(world.call(0, plain()).written().is_some_and(|it| it.existed));
+}
+
+#[test]
+fn a_retried_delete_of_an_absent_key_leaves_a_later_value_alone() {
+    let mut world = upgraded_world(1);
+    world.call(0, delete(&counter()));
+    let first = Request { request_id: Some(RequestId(1 << 64)), ..delete(&counter()) };
+    world.call(0, first.clone());
+    assert_eq!(count(&world.call(0, increment())), 1);
+    world.call(1, Request { attempt: Attempt::Again, ..first });
+    assert_eq!(count(&world.call(0, increment())), 2);
+}
+
+#[test]
+fn a_delete_that_only_the_leader_knows_is_written_again() {
+    let mut world = upgraded_world(1);
+    world.loses_syncs = true;
+    world.cut.extend([(0, 1), (0, 2)]);
+    world.call(0, Request { level: Consistency::One, ..delete(&counter()) });
+    pass(&mut world, 5);
+    world.cut.clear();
+    assert!(is_written(&mut world, delete(&counter())));
+    pass(&mut world, 20);
+    assert!((0..3).all(|node| value(&mut world, node).is_none()));
+}
+
+#[test]
+fn replicas_take_an_unchanged_value_from_their_own_copies() {
+    for (level, cold, abridged) in [(5, 0, Some(&10)), (5, 50, Some(&10)), (4, 0, None)] {
+        let faults = Faults { delay_us: 200, sync_us: 200, cold, ..Faults::default() };
+        let mut world = World::new(1, 3, 1, 3, 1, faults).at_level(level);
+        world.call(0, set_large());
+        for _ in 0..5 {
+            pass(&mut world, 40);
+            assert!(world.call(0, getex()).has_written());
+        }
+        assert_renewed_everywhere(&mut world);
+        assert_eq!(world.sent.get("log abridged entry"), abridged, "{level} {cold}");
+        assert_eq!(world.sent.get("log value request"), None);
+    }
+}
+
+#[test]
+fn a_replica_that_lacks_an_unchanged_value_gets_it_from_the_leader() {
+    let mut world = upgraded_world(1);
+    world.cut.insert((0, 2));
+    world.call(0, set_large());
+    pass(&mut world, 10);
+    world.cut.clear();
+    assert!(world.call(0, getex()).has_written());
+    assert_renewed_everywhere(&mut world);
+    assert_eq!(world.sent["log value request"], 1);
+}
+
+#[test]
+fn the_next_leader_answers_a_retried_getex_with_the_value_that_it_first_read() {
+    let mut world = upgraded_world(1);
+    world.call(0, set_large());
+    let first = Request { request_id: Some(RequestId::of_node(world.now.unix_ms, 7)), ..getex() };
+    world.call(0, first.clone());
+    world.call(0, delete(&counter()));
+    pass(&mut world, 20);
+    world.crash(0);
+    world.publish();
+    let reply = world.call(1, Request { attempt: Attempt::Again, ..first });
+    assert_eq!(reply.written().and_then(|it| it.previous.clone()), Some(large().into()));
+}
