@@ -439,6 +439,10 @@ impl Direct for Worker {
         self.shard.admits_direct(now, bucket)
     }
 
+    fn epoch(&self) -> Option<u64> {
+        self.shard.layout_epoch()
+    }
+
     fn owns(&self, name: &[u8]) -> bool {
         self.shard.owns_name(name)
     }

@@ -756,6 +756,7 @@ fn share(
         debug_writes: AtomicU64::new(0),
         write_seq: Facts::first_write_seq(started_unix_ms),
         shards: (0..shards).map(|_| Mailbox::default()).collect(),
+        parts: (0..shards).map(|_| Mailbox::default()).collect(),
         loads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
         wal: WalQueue::default(),
         index: IndexQueue::new(memory.budget),

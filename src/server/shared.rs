@@ -27,6 +27,7 @@ use super::peer::links::Peers;
 use super::search::IndexQueue;
 use super::threads::control::ControlMail;
 use super::threads::mailbox::Mailbox;
+use super::threads::parts::Envelope;
 use super::threads::readers::Readers;
 use super::threads::shard::Mail;
 use super::threads::wal::WalQueue;
@@ -72,6 +73,8 @@ pub(crate) struct Shared {
     /// The `seq` of the last write reply.
     pub(crate) write_seq: AtomicU64,
     pub(crate) shards: Vec<Mailbox<Mail>>,
+    /// Each shard's mailbox for the parts of split pipelines.
+    pub(crate) parts: Vec<Mailbox<Vec<Envelope>>>,
     /// The connection count of each shard thread.
     pub(crate) loads: Vec<AtomicUsize>,
     pub(crate) wal: WalQueue,

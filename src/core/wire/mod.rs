@@ -59,7 +59,7 @@ pub use diagnostics::SlowLogSettings;
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Admitted, Pipeline, RequestSlot};
-pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Served};
+pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Part, Served};
 pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;
@@ -82,6 +82,10 @@ pub struct Connection {
     remote: Option<SocketAddr>,
     /// When its last blocking command ended. The commands behind that have waited until then.
     unblocked_at: Mono,
+    /// The commands that it has split among the shards. Nothing is decoded meanwhile.
+    split: Option<Box<resp::Split>>,
+    /// The chances to split that it will pass up.
+    split_backoff: u8,
 }
 
 #[derive(Debug)]
@@ -106,6 +110,8 @@ impl Connection {
             epoch: 0,
             remote: None,
             unblocked_at: Mono(0),
+            split: None,
+            split_backoff: 0,
         }
     }
 
@@ -195,6 +201,7 @@ impl Connection {
         match &mut self.codec {
             Codec::Undecided { .. } => None,
             Codec::Json(decoder) => decoder.next(now, buffer, &mut self.session),
+            Codec::Resp(_) if self.split.is_some() => None,
             Codec::Resp(decoder) => decoder.next(now, buffer, &mut self.session),
         }
     }

@@ -8,6 +8,7 @@
 
 pub(super) mod admission;
 mod buffer;
+mod direct;
 pub(super) mod large_writes;
 mod output;
 pub(super) mod per_address;
@@ -34,7 +35,6 @@ use peerage_core::limits::{
     PRESSURE_READ_BYTES, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
 use peerage_core::redis::pubsub::Change;
-use peerage_core::shard::Direct;
 use peerage_core::time::Mono;
 use peerage_core::wire::stats::RequestCounters;
 use peerage_core::wire::{
@@ -257,7 +257,7 @@ impl Client {
         let is_behind = self.stall.is_some() && !self.outgoing.is_empty();
         let has_backlog =
             self.reader == Reader::Stuck || is_behind && self.codec.is_authenticated();
-        if !has_backlog || self.closing || self.incoming.is_empty() {
+        if !has_backlog || self.closing || self.codec.is_split() || self.incoming.is_empty() {
             return false;
         }
         (self.reader, self.closing, self.incoming) = (Reader::Overflowed, true, Buffer::default());
@@ -344,7 +344,7 @@ impl Client {
     /// Returns whether it was queued.
     pub(crate) fn dismiss(&mut self, text: &str) -> bool {
         self.closing = true;
-        let is_free = self.pipeline.is_empty() && self.outgoing.is_empty();
+        let is_free = self.is_idle();
         if is_free {
             self.codec.put_farewell(text, self.outgoing.edit());
         }
@@ -388,6 +388,7 @@ impl Client {
             + self.pending_bytes()
             + self.pipeline.held_bytes()
             + self.codec.queued_bytes()
+            + self.codec.split_bytes()
             + expected
     }
 
@@ -416,7 +417,7 @@ impl Client {
 
     /// Whether only more input can free its memory: a request is partial, and nothing else is held.
     pub(crate) fn only_awaits_input(&self) -> bool {
-        self.activity().is_partial && self.pipeline.is_empty() && self.outgoing.is_empty()
+        self.activity().is_partial && self.is_idle()
     }
 
     /// Handles the reply to a request. A reply to an unknown request belongs to the slab slot's
@@ -487,27 +488,9 @@ impl Client {
         self.pipeline.stop_waiting(request, with_error).then_some(self.first_request)
     }
 
-    /// Lets `shard` run the next commands directly, if nothing is pending. Returns whether any were
-    /// reads, and the number of the request that acknowledges the writes, if there were some.
-    pub(crate) fn serve_directly(
-        &mut self,
-        shard: &mut dyn Direct,
-        facts: &Facts<'_>,
-    ) -> (bool, Option<u32>) {
-        let is_idle = self.pipeline.is_empty() && self.outgoing.is_empty();
-        if !is_idle || self.incoming.is_empty() || self.closing || self.memory != Memory::Ample {
-            return (false, None);
-        }
-        self.codec.use_view(facts.view);
-        let served =
-            self.codec.serve_directly(shard, facts, self.incoming.edit(), self.outgoing.edit());
-        self.direct_reads += served.reads;
-        let number = served.writes.map(|call| {
-            let number = self.next_request();
-            self.requests.push_back(Some((self.pipeline.push_applied(call), Permit::NONE)));
-            number
-        });
-        (served.reads > 0, number)
+    /// Whether all that it has decoded is answered and sent.
+    fn is_idle(&self) -> bool {
+        self.pipeline.is_empty() && self.outgoing.is_empty() && !self.codec.is_split()
     }
 
     /// Makes as much progress as possible: encodes finished calls, decodes new ones, and passes
@@ -522,6 +505,7 @@ impl Client {
         self.codec.use_view(facts.view);
         let now = facts.now.mono;
         self.pipeline.set_now(now);
+        self.join(facts);
         loop {
             self.encode(facts);
             let stall = self.submit_requests(facts, (throttle, sender), &mut submit);
@@ -566,7 +550,7 @@ impl Client {
     /// The socket events to wait for now.
     pub(crate) fn interest(&self) -> Interest {
         let open = !self.ended && !self.closing;
-        let idle = self.pipeline.is_empty() && self.outgoing.is_empty();
+        let idle = self.is_idle();
         let reads_ahead = match self.reader {
             Reader::Reading | Reader::Paused => false,
             Reader::Stuck => open && !self.has_output_room(),
@@ -615,7 +599,9 @@ impl Client {
     fn bound(&self) -> Option<Stall> {
         let is_ample = self.memory == Memory::Ample;
         let calls_max = if is_ample { CONNECTION_REQUESTS_MAX } else { REQUESTS_MIN };
-        if self.pipeline.len() >= calls_max || self.codec.is_paused() {
+        // Until more input comes, the socket stays watched, which saves waking its task twice.
+        let awaits_parts = self.codec.is_split() && !self.incoming.is_empty();
+        if self.pipeline.len() >= calls_max || self.codec.is_paused() || awaits_parts {
             Some(Stall::Requests)
         } else if self.output_bytes() + self.pipeline.held_bytes() >= self.unread_bytes_max() {
             Some(Stall::Unread)

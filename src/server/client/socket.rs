@@ -50,7 +50,7 @@ const EARLY_TURN_INPUTS: usize = 64;
 
 /// A client's socket and connection state.
 pub(crate) struct ClientSocket {
-    pub(super) connection: u64,
+    pub(crate) connection: u64,
     pub(super) opened: Mono,
     /// The client's address and the node's; `None` if the client had gone before they were read.
     pub(super) addrs: Option<(SocketAddr, SocketAddr)>,

@@ -6,6 +6,7 @@ pub(super) mod inline_fsync;
 pub(super) mod local;
 pub(super) mod mailbox;
 mod operator;
+pub(super) mod parts;
 pub(crate) mod pause;
 pub(super) mod readers;
 pub(super) mod shard;

@@ -6,7 +6,7 @@
 //! critical path, then messages, then replies. Replies are written immediately, with one system
 //! call per connection.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::mem;
@@ -34,6 +34,7 @@ use super::control::ControlMail;
 use super::handoff::{Handoffs, Replies, Source, prefetch_requests};
 use super::inline_fsync::{Conditions, InlineFsync};
 use super::local::{LocalRequests, ReplySender};
+use super::parts::{self, PARTS_SLOT, Parts};
 use super::readers::bytes_of;
 use crate::client::Client;
 use crate::client::admission::Permit;
@@ -123,6 +124,7 @@ pub(crate) struct Shell {
     stopping: RefCell<Option<mpsc::Sender<()>>>,
     pub(crate) local: RefCell<LocalRequests>,
     pub(crate) handoffs: Handoffs,
+    pub(super) parts: Parts,
     /// The commands that this thread has answered.
     pub(crate) requests: Arc<RequestCounters>,
 }
@@ -170,6 +172,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         stopping: RefCell::default(),
         local: RefCell::default(),
         handoffs: Handoffs::new(shared.shards.len()),
+        parts: Parts::new(shared.shards.len()),
         requests: shared.stats.gauges.add_request_counters(),
     });
     let ended = Arc::clone(shared);
@@ -178,6 +181,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         panic::spawn(&ended, "the shard drain task", drain(Rc::clone(&shell)));
         panic::spawn(&ended, "the connection reaper", sweep(Rc::clone(&shell)));
         panic::spawn(&ended, "pausing", super::pause::obey(Arc::clone(&ended)));
+        panic::spawn(&ended, "split pipelines", parts::serve(Rc::clone(&shell)));
         panic::spawn(&ended, "a shard", work(shell));
         ended.stage_reached(Stage::Ended).await;
     });
@@ -410,14 +414,22 @@ impl Shell {
         self.inbox.borrow().len() < INBOX_INPUTS_MAX && self.inbox_bytes.get() < INBOX_BYTES_MAX
     }
 
+    /// Call it between turns.
+    pub(super) fn worker(&self) -> RefMut<'_, Worker> {
+        RefMut::map(self.shard_state.borrow_mut(), |state| &mut state.worker)
+    }
+
     /// Lets a connection use the worker directly, unless a turn is running.
     pub(crate) fn serve_directly(&self, client: &mut Client, slot: u32, facts: &Facts<'_>) {
         let Ok(mut state) = self.shard_state.try_borrow_mut() else { return };
-        let (has_read, writes) = client.serve_directly(&mut state.worker, facts);
-        if has_read {
+        let started = client.serve_directly(&mut state.worker, facts, self.parts.has_room());
+        if !started.parts.is_empty() {
+            self.send_parts(slot, facts.connection, started.parts);
+        }
+        if started.has_read {
             self.inline_fsync.on_read(facts.now.mono);
         }
-        if let Some(number) = writes {
+        if let Some(number) = started.writes {
             state.worker.acknowledge(facts.now, Source { shard: self.id, slot, number }.ticket());
             self.shared.shards[usize::from(self.id.0)].ring();
         }
@@ -506,6 +518,10 @@ impl Shell {
         let metrics = &self.shared.stats.shards[usize::from(self.id.0)];
         for (ticket, reply) in turn.replies.drain(..) {
             match Source::of(ticket) {
+                Source { slot: PARTS_SLOT, number, .. } => {
+                    metrics.on_reply(&reply);
+                    self.on_parts_synced(number, &reply);
+                }
                 source if source.shard == self.id => {
                     metrics.on_reply(&reply);
                     self.reply(now.mono, source, reply, &mut touched);

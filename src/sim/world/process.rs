@@ -3,6 +3,8 @@
 //! Anything that a thread, socket or file would do becomes an [`Effect`], which the world performs
 //! at a time of its choice. Every hop goes through the production codecs.
 
+mod parts;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -135,6 +137,7 @@ struct Running {
     view: Option<Arc<View>>,
     me: NodeId,
     connections: BTreeMap<usize, ClientConnection>,
+    parts: parts::Parts,
     /// Reusable buffer for encoding a frame or replies.
     frame: BytesMut,
     /// Number of the next call. It is shared by all connections, so that a late reply for a closed
@@ -294,6 +297,7 @@ impl Process {
     /// One turn of a shard.
     pub(crate) fn on_turn(&mut self, now: Now, shard: u16, costs: Costs, out: &mut Vec<Effect>) {
         let Some(running) = &mut self.running else { return };
+        running.run_parts(now, shard, &self.setup, out);
         let lane = &mut running.lanes[usize::from(shard)];
         let turn = &mut self.turn;
         let (inputs, earlier) = (lane.turn(now, costs.inputs_max(), turn), out.len());
@@ -508,6 +512,7 @@ impl Process {
     pub(crate) fn on_hangup(&mut self, client: usize) {
         if let Some(running) = &mut self.running {
             running.connections.remove(&client);
+            running.parts.forget(client);
             running.lane_of(client).throttle.forget(client as u64);
             running.change_subscription(client, Change::Leave);
         }
@@ -683,6 +688,7 @@ impl Process {
             view: None,
             me: setup.settings.node(),
             connections: BTreeMap::new(),
+            parts: parts::Parts::default(),
             frame: BytesMut::new(),
             next_call: 0,
             questions: PendingCalls::default(),
@@ -888,6 +894,10 @@ impl Running {
         setup: &Setup,
         out: &mut Vec<Effect>,
     ) {
+        if let Some((client, mut part)) = self.parts.unsynced.remove(&ticket) {
+            part.on_reply(&reply);
+            return self.return_part(now, (client, part), setup, out);
+        }
         let (client, call, slot) = unticket(ticket);
         let lane = self.lane_of(client);
         if let Some(permit) = lane.permits.remove(&ticket.0) {
@@ -944,15 +954,20 @@ impl Running {
             write_seq: &self.write_seq,
             gauges: &self.gauges,
         };
+        conn.connection.use_view(view);
+        for call in conn.connection.join(&facts, Some(&mut self.frame)).1 {
+            conn.pipeline.push(call, 0, view);
+            self.next_call += 1;
+        }
         while let Some(call) = conn.pipeline.pop_ready() {
             conn.connection.encode(call, &facts, &mut self.frame);
         }
         if conn.pipeline.is_empty() && !conn.buffer.is_empty() {
             let shard = client % self.lanes.len();
             let worker = &mut self.lanes[shard].worker;
-            conn.connection.use_view(view);
-            let served =
-                conn.connection.serve_directly(worker, &facts, &mut conn.buffer, &mut self.frame);
+            let buffers = (&mut conn.buffer, &mut self.frame);
+            let served = conn.connection.serve_directly(worker, &facts, buffers, true);
+            self.parts.send(client, served.parts, out);
             if let Some(RequestSlot { call, slot }) =
                 served.writes.map(|it| conn.pipeline.push_applied(it))
             {

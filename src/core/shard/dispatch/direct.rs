@@ -26,6 +26,9 @@ pub trait Direct {
     /// Whether the keys of a bucket may be used directly. The other methods rely on this.
     fn admits(&mut self, now: Now, bucket: BucketId) -> bool;
 
+    /// The epoch of its layout.
+    fn epoch(&self) -> Option<u64>;
+
     /// Whether a key of this name belongs to this shard. That is known without hashing it.
     fn owns(&self, name: &[u8]) -> bool;
 
@@ -63,6 +66,10 @@ impl Shard {
             && layout.conversion(bucket).is_none()
             && !layout.is_linearizable(bucket)
             && !layout.is_convergent(bucket)
+    }
+
+    pub(crate) fn layout_epoch(&self) -> Option<u64> {
+        self.shared.view.layout().map(|layout| layout.epoch)
     }
 
     pub(crate) fn owns_name(&self, name: &[u8]) -> bool {

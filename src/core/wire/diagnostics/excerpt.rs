@@ -50,7 +50,12 @@ impl Excerpt {
         } else if command.is(Control::Exec) {
             return Self::of_keys("EXEC", call);
         }
-        let is_secret = SECRET.into_iter().any(|control| command.is(control));
+        Self::of_words(arguments, SECRET.into_iter().any(|control| command.is(control)))
+    }
+
+    /// The name of a command, followed by its arguments unless they are secret.
+    #[inline]
+    pub(in crate::wire) fn of_words(arguments: Arguments<'_>, is_secret: bool) -> Self {
         let mut words = Words::new(arguments.at(0));
         for index in 1..arguments.len().min(WORDS_MAX) {
             words.push(if is_secret { b"(redacted)" } else { arguments.at(index) });

@@ -72,9 +72,9 @@ impl Work {
 }
 
 impl Timeline {
-    /// That of writes which were applied as soon as they were read.
-    pub(in crate::wire) fn of_direct_writes() -> Self {
-        Self { work: Work::Write, ..Self::default() }
+    /// That of commands which started as soon as they were read.
+    pub(in crate::wire) fn of_direct(work: Work) -> Self {
+        Self { work, ..Self::default() }
     }
 
     /// A request of the call goes to a shard.

@@ -26,6 +26,8 @@ pub(super) use answer::{Answer, encode};
 pub(super) use decoder::Decoder;
 pub use decoder::direct::Served;
 pub(super) use decoder::direct::Sets;
+pub use decoder::split::Part;
+pub(super) use decoder::split::Split;
 
 /// Which version of the protocol a connection has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

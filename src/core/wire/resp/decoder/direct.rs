@@ -1,4 +1,4 @@
-//! Runs GET, MGET and SET straight from the input buffer (`shard/direct.rs`).
+//! Runs GET, MGET and SET straight from the input buffer (`shard/dispatch/direct.rs`).
 //!
 //! Reads are answered at once. Consecutive SETs become one call, which waits for the last of them
 //! to be durable. The first other command ends this, and is left in the buffer.
@@ -9,26 +9,28 @@ use std::sync::LazyLock;
 use bytes::{Buf, Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use super::split::Part;
 use super::{Decoder, Expects, mark_all};
 use crate::api::{AccessExt, Role, WriteContext};
+use crate::causality::Dot;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::Arguments;
 use crate::redis::commands::{self, Command};
 use crate::shard::{Declined, Direct};
-use crate::time::Now;
-use crate::wire::diagnostics::{Excerpt, Timeline};
+use crate::time::{Mono, Now};
+use crate::wire::diagnostics::{Excerpt, Timeline, Work};
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::writer::Writer;
 use crate::wire::stats::{Answered, CommandId};
 use crate::wire::{Call, Codec, Connection, Facts};
 
 /// The most commands and reply bytes at a time, so that other connections get their turn.
-const COMMANDS_MAX: u64 = 256;
-const REPLY_BYTES_MAX: usize = 64 * 1024;
+pub(super) const COMMANDS_MAX: u64 = 256;
+pub(super) const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// The rows of GET, MGET and SET.
-static ROWS: LazyLock<[&Command; 3]> = LazyLock::new(|| {
+pub(super) static ROWS: LazyLock<[&Command; 3]> = LazyLock::new(|| {
     ["get", "mget", "set"].map(|name| commands::find(name.as_bytes()).expect("it has a row"))
 });
 
@@ -39,13 +41,15 @@ pub struct Served {
     pub reads: u64,
     /// The SETs that followed them. Its reply is that of [`Direct::acknowledge`].
     pub writes: Option<Call>,
+    /// In place of both, the commands may have been split among the shards.
+    pub parts: Vec<Part>,
 }
 
 /// The commands of a call that stands for several SETs.
 #[derive(Debug)]
 pub(in crate::wire) struct Sets {
-    frames: Bytes,
-    count: u64,
+    pub(super) frames: Bytes,
+    pub(super) count: u64,
 }
 
 impl Decoder {
@@ -67,13 +71,14 @@ impl Connection {
         &mut self,
         shard: &mut dyn Direct,
         facts: &Facts<'_>,
-        buffer: &mut BytesMut,
-        out: &mut BytesMut,
+        (buffer, out): (&mut BytesMut, &mut BytesMut),
+        may_split: bool,
     ) -> Served {
         let (now, session) = (facts.now, &self.session);
         let Codec::Resp(decoder) = &mut self.codec else { return Served::default() };
         let is_plain = shard.admits(now, session.bucket)
             && decoder.is_plain()
+            && self.split.is_none()
             && session.witnessed.is_none()
             && session.access.scope().is_none()
             && !session.placed(session.bucket).is_single_partition()
@@ -81,27 +86,40 @@ impl Connection {
         if !is_plain {
             return Served::default();
         }
-        let (mut marks, done) =
-            (std::mem::take(&mut decoder.marks), decoder.planner.answer(Body::Done));
-        let writer = &mut Writer { out, version: decoder.version() };
-        let reads = self.read_directly(shard, now, (buffer, &mut marks), writer);
-        let sets = self.set_directly(shard, now, (buffer, &mut marks));
-        sometimes!("a connection read a key directly", reads > 0);
-        sometimes!("a connection wrote keys directly", sets.is_some());
+        let mut marks = std::mem::take(&mut decoder.marks);
+        let (writer, mut served) =
+            (&mut Writer { out, version: decoder.version() }, Served::default());
+        if may_split
+            && facts.shards > 1
+            && let Some(parts) = self.split(shard, facts, (buffer, &mut marks))
+        {
+            served.parts = parts;
+        } else {
+            served.reads = self.read_directly(shard, now, (buffer, &mut marks), writer);
+            let sets = self.set_directly(shard, now, (buffer, &mut marks));
+            served.writes = sets.map(|sets| self.applied_call(sets, now.mono));
+        }
+        sometimes!("a connection read a key directly", served.reads > 0);
+        sometimes!("a connection wrote keys directly", served.writes.is_some());
         marks.clear();
         if let Codec::Resp(decoder) = &mut self.codec {
+            let has_served = served.reads > 0 || served.writes.is_some() || self.split.is_some();
             decoder.marks = marks;
-            decoder.planner.subcommand.take_if(|_| reads > 0 || sets.is_some());
+            decoder.planner.subcommand.take_if(|_| has_served);
         }
-        let writes = sets.map(|sets| {
-            let (mut call, [.., set]) = (Call::applied(sets, done), *ROWS);
-            (call.command, call.decoded_at) = (CommandId::of_resp(Some(set)), now.mono);
-            call.consistency = (self.session.consistency(), self.session.bucket);
-            self.last = Some((call.command, now.mono));
-            self.session.note_call();
-            call
-        });
-        Served { reads, writes }
+        served
+    }
+
+    /// The call for SETs that were read at this time, and are applied.
+    pub(super) fn applied_call(&mut self, sets: Sets, read_at: Mono) -> Call {
+        let Codec::Resp(decoder) = &self.codec else { unreachable!("they are RESP commands") };
+        let (mut call, [.., set]) =
+            (Call::applied(sets, decoder.planner.answer(Body::Done)), *ROWS);
+        (call.command, call.decoded_at) = (CommandId::of_resp(Some(set)), read_at);
+        call.consistency = (self.session.consistency(), self.session.bucket);
+        self.last = Some((call.command, read_at));
+        self.session.note_call();
+        call
     }
 
     /// Returns the number of commands that it has answered.
@@ -166,15 +184,36 @@ impl Connection {
         }
         self.sample_client(now.mono);
         for (key, dot) in &read {
-            self.sample_key(key, false, now.mono);
-            self.counters
-                .iter()
-                .for_each(|it| it.count_reads((dot.is_some().into(), dot.is_none().into())));
-            if let Some(dot) = *dot {
-                self.session.note_shown(key.token, WriteContext::Shown(dot), now.mono);
-            }
+            self.note_read(key, *dot, now.mono);
         }
         Ok(())
+    }
+
+    /// Counts the read of a key, and remembers the version that it has shown.
+    #[inline]
+    pub(super) fn note_read(&mut self, key: &Key, dot: Option<Dot>, now: Mono) {
+        self.sample_key(key, false, now);
+        self.counters
+            .iter()
+            .for_each(|it| it.count_reads((dot.is_some().into(), dot.is_none().into())));
+        if let Some(dot) = dot {
+            self.session.note_shown(key.token, WriteContext::Shown(dot), now);
+        }
+    }
+
+    /// Adds each of these commands to the slow log.
+    pub(super) fn log_each(
+        &mut self,
+        mut frame: Bytes,
+        times: (Mono, &Timeline),
+        facts: &Facts<'_>,
+    ) {
+        let (mut marks, bucket) = (Vec::new(), self.session.placed(self.session.bucket));
+        while let Some((length, _)) = next_command(&frame, &mut marks) {
+            let arguments = Arguments { frame: &frame, marks: &marks, bucket };
+            self.log_if_slow(Excerpt::of_words(arguments, false), times, facts);
+            frame.advance(length);
+        }
     }
 
     fn set_directly(
@@ -219,18 +258,9 @@ impl Connection {
     ) {
         let (command, decoded_at, start) = (call.command, call.decoded_at, out.len());
         let latency_us = facts.now.mono.0.saturating_sub(decoded_at.0);
-        let (mut frame, mut marks, [.., set]) = (sets.frames.clone(), Vec::new(), *ROWS);
-        while facts.gauges.slow_log.is_slow(latency_us)
-            && let Some((length, _)) = next_command(&frame, &mut marks)
-        {
-            let arguments = Arguments {
-                frame: &frame,
-                marks: &marks,
-                bucket: self.session.placed(call.consistency.1),
-            };
-            let excerpt = Excerpt::of_resp(Some(set), arguments, &call);
-            self.log_if_slow(excerpt, (decoded_at, &Timeline::of_direct_writes()), facts);
-            frame.advance(length);
+        if facts.gauges.slow_log.is_slow(latency_us) {
+            let timeline = Timeline::of_direct(Work::Write);
+            self.log_each(sets.frames.clone(), (decoded_at, &timeline), facts);
         }
         self.encode(call, facts, out);
         let answer = SmallVec::<[u8; 8]>::from_slice(out.get(start..).unwrap_or_default());
@@ -244,7 +274,10 @@ impl Connection {
 }
 
 /// Marks the arguments of a whole command of short parts. Returns its length and its name.
-fn next_command<'a>(buffer: &'a [u8], marks: &mut Vec<Range<usize>>) -> Option<(usize, &'a [u8])> {
+pub(super) fn next_command<'a>(
+    buffer: &'a [u8],
+    marks: &mut Vec<Range<usize>>,
+) -> Option<(usize, &'a [u8])> {
     marks.clear();
     Some((mark_all(buffer, marks)?, buffer.get(marks.first()?.clone())?))
 }

@@ -6,6 +6,7 @@
 
 pub(super) mod direct;
 pub(super) mod inline;
+pub(super) mod split;
 
 use std::ops::Range;
 
