@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests what a deployment uses, with independent tools: metrics, health, TLS, the HTTP API, the
 # console and the service files. Arguments go to unittest, such as `test_tls` or `-k siblings`.
-# Needs promtool, chromium, chromedriver, redis-cli, openssl, a JDK, ip and systemd-analyze.
+# Needs promtool, chromium, chromedriver, redis-cli, openssl, a JDK, ip, strace and systemd-analyze.
 # $PEERAGE names the binary; screenshots of the console go to $SCREENSHOTS, if it is set.
 #
 # The systemd unit, the Dockerfile, the Compose file and the Kubernetes manifest are validated, but

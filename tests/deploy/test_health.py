@@ -2,6 +2,7 @@
 
 import signal
 import struct
+import subprocess
 import time
 
 from harness import ROOT, ErrorReply, cli, run, wait_for, wait_healthy
@@ -63,9 +64,10 @@ class Health(Case):
 
         wait_for(sentence, agrees)
         cli("status", "--check", "--addr", node.addr, code=int(is_failing))
+        cli("status", "--check", "--ready", "--addr", node.addr, code=int(not is_ready))
         self.assertEqual(node.get("/health/live").status, 200)
 
-    def test_a_conversion_that_waits_for_a_node_fails_the_checks(self):
+    def test_a_conversion_that_waits_for_a_node_fails_only_the_strict_checks(self):
         first, _, third = self.start(3, fault=DISK)
         wait_for("a write", lambda: succeeds(first, "SET", "k", "v", database=1))
         # The third node is reachable, but cannot store the layout that begins the conversion.
@@ -75,9 +77,10 @@ class Health(Case):
             operator.socket.sendall(line)
             wait_for("the pause", lambda: "is paused" in str(first.ask("STATUS")["notes"]))
         third.kill()
-        self.expect(first, "waits for a node, so requests for bucket db1 fail", is_ready=False)
+        self.expect(first, "waits for a node, so requests for bucket db1 fail", is_ready=True)
+        wait_for("a write to another bucket", lambda: succeeds(first, "SET", "k", "v"))
         self.assertFalse(succeeds(first, "GET", "k", database=1))
-        self.assertNotIn(b"db1", first.get("/health/ready").body)
+        self.assertNotIn(b"db1", first.get("/health/ready?strict=true").body)
         set_fault(third, 0)
         third.start()
         wait_healthy(first)
@@ -123,6 +126,49 @@ class Health(Case):
             set_fault(slow, 0)
             near.call("SET", "k", 3)
         wait_healthy(other)
+
+    def test_the_slow_log_names_a_wait_for_other_threads(self):
+        (node,) = self.start(1)
+        with node.connect() as client:
+            client.call("CONFIG", "SET", "slowlog-log-slower-than", 0)
+            node.ask("STATUS")
+            entries = client.call("SLOWLOG", "WAITS", -1)
+        waits = next(it[6] for it in entries if "status" in str(it[3]).lower())
+        self.assertEqual(waits[::2], ["control"])
+
+    def test_a_file_system_that_does_not_report_its_space_stops_no_status(self):
+        (node,) = self.start(1)
+        hang = ["strace", "-f", "-e", "trace=statfs", "-e", "inject=statfs:delay_enter=1000s"]
+        trace = node.folder / "trace"
+        with subprocess.Popen([*hang, "-qo", trace, "-p", str(node.process.pid)]) as tracer:
+            try:
+                wait_for("a call to hang", lambda: trace.exists() and "statfs" in trace.read_text())
+                self.assertTrue(node.ask("STATUS")["ok"])
+            finally:
+                tracer.kill()
+
+    def test_a_hung_disk_takes_no_node_past_its_memory_budget(self):
+        nodes = self.start(3, "--memory-bytes", "128MiB", "--shards", 2, fault=DISK)
+        for delay_ms in (0, FOREVER_MS):
+            set_fault(nodes[2], delay_ms)
+            self.write_large_values(nodes[0])
+        self.assert_within(nodes, 128 << 20)
+
+    def test_hung_peers_take_no_node_past_its_memory_budget(self):
+        nodes = self.start(5, "--memory-bytes", "128MiB", "--shards", 4, "--replicas", 5)
+        for node in nodes[3:]:
+            node.process.send_signal(signal.SIGSTOP)
+        self.write_large_values(nodes[0])
+        self.assert_within(nodes, 128 << 20)
+
+    def write_large_values(self, node):
+        with node.connect_json() as client:
+            for number in range(120):
+                client.call("SET", key=str(number % 40), value="v" * 10**6, timeout_ms=60_000)
+
+    def assert_within(self, nodes, budget):
+        peaks = [it.memory_bytes("VmHWM") - it.memory_bytes("RssFile") for it in nodes]
+        self.assertLess(max(peaks), budget, peaks)
 
     def test_a_full_node_fails_the_check_and_stays_ready_for_deletes(self):
         (node,) = self.start(1, *LITTLE_MEMORY)

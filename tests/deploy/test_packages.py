@@ -55,6 +55,7 @@ class Packages(Case):
         self.assertEqual(len(services), 3)
         for service in services.values():
             self.check_settings(service["environment"])
+            self.assertIn("--ready", service["healthcheck"]["test"])
 
     def test_the_kubernetes_manifest(self):
         manifest = DIST / "kubernetes" / "peerage.yaml"

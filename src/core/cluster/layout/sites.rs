@@ -202,6 +202,8 @@ pub impl Layout {
         if !self.has_sites() {
             return SiteId(0);
         }
+        #[cfg(test)]
+        LOOKUPS.set(LOOKUPS.get() + 1);
         let site = self.roles.get(&node).and_then(|role| self.site_named(role.site()));
         site.unwrap_or(SiteId::UNKNOWN)
     }
@@ -242,4 +244,11 @@ pub(super) fn founding(roles: &BTreeMap<NodeId, Role>, replicas: u8) -> Vec<Site
 /// The replication factor of all sites together.
 pub(super) fn total(sites: &[Site]) -> u8 {
     sites.iter().fold(0, |sum: u8, site| sum.saturating_add(site.replicas)).min(REPLICA_SET_MAX)
+}
+
+#[cfg(test)]
+thread_local! {
+    /// How often the site of a node was looked up, which is costly.
+    pub(in crate::cluster) static LOOKUPS: std::cell::Cell<usize> =
+        const { std::cell::Cell::new(0) };
 }

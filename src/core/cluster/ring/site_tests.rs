@@ -10,6 +10,7 @@ use super::state::Departure;
 use super::tests::{node, settle};
 use super::{JoinOptions, Report};
 use crate::causality::NodeId;
+use crate::cluster::layout::sites::LOOKUPS;
 use crate::cluster::{
     ClusterId, Layout, LayoutRingExt, LayoutSitesExt, Role, RoleExt, SiteId, qualified_zone,
 };
@@ -219,6 +220,24 @@ fn a_change_does_not_settle_until_each_site_knows_of_the_move() {
     report.epoch = layout.ring_epoch();
     assert_eq!(layout.awaited(|node| (!alone.contains(&node)).then_some(&report)), alone);
     assert!(layout.awaited(|_| Some(&report)).is_empty());
+}
+
+/// The control thread makes this check many times a second.
+#[test]
+fn the_check_of_a_join_looks_up_sites_only_where_it_must() {
+    let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
+    let mut layout = cluster(&mut random, &[6, 6], 3);
+    let (new, role) = node_in(&mut random, "eu", 6);
+    layout.admit((new, role), JoinOptions::default(), 0);
+    layout.begin(layout.next_change(|_| true).unwrap(), 1);
+    let mut report = Report::default();
+    report.epoch = layout.ring_epoch();
+    let unmoved =
+        layout.partition_ids().find(|&id| layout.joint_replica_set(id).is_none()).unwrap();
+    LOOKUPS.set(0);
+    assert_eq!(layout.awaited(|node| (node != new).then_some(&report)), BTreeSet::from([new]));
+    assert!(!layout.roles.keys().any(|&node| layout.must_receive(node, unmoved)));
+    assert_eq!(LOOKUPS.get(), 0);
 }
 
 #[test]

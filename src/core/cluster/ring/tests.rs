@@ -7,7 +7,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::JoinOptions;
-use super::state::Departure;
+use super::state::{Change, Departure, OtherTable, Stage};
 use crate::causality::NodeId;
 use crate::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutRingExt, Role, node_id};
 
@@ -145,4 +145,13 @@ fn a_given_up_member_that_is_back_lets_another_be_replaced_once_the_data_has_mov
     layout.advance(2);
     assert!(layout.endangered(&lost, |node| node != given_up) > 0);
     assert_eq!(layout.endangered(&lost, |_| true), 0);
+}
+
+impl Layout {
+    /// Begins a change that gives every partition these owners.
+    pub(crate) fn begin_change_to(&mut self, owners: &[NodeId]) {
+        let other = OtherTable(vec![owners.into(); self.table.len()]);
+        let (joins, leaves, replicas) = (BTreeSet::new(), BTreeSet::new(), self.replicas);
+        self.begin(Change { stage: Stage::Joint, other, joins, leaves, replicas }, 0);
+    }
 }

@@ -163,7 +163,7 @@ impl Context<'_> {
     }
 
     /// Whether a set of voters that includes this node has no majority of others that can catch up.
-    pub(crate) fn is_needed_by_log(&self, id: PartitionId) -> bool {
+    fn is_needed_by_log(&self, id: PartitionId) -> bool {
         let view = &self.view;
         let is_able = |node| {
             !view.is_me(node)
@@ -186,4 +186,33 @@ impl Context<'_> {
 pub(crate) fn is_stall(fault: &Fault) -> bool {
     let stalled = Condition::Stalled.describe();
     matches!(fault, Fault::Unavailable { detail, .. } if detail.contains(stalled))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::shard::protocol::Output;
+    use crate::shard::tests::harness::world::{Faults, World, node_id};
+
+    #[test]
+    fn the_reserve_is_for_any_set_of_voters_that_lacks_a_majority_with_room() {
+        const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
+        for (target, full, draws) in [
+            ([0, 1, 2], 3, false),
+            ([0, 1, 2], 1, true),
+            ([0, 1, 3], 3, true),
+            ([0, 1, 3], 4, false),
+        ] {
+            let mut world = World::new(1, 5, 1, 3, 1, FAULTS);
+            Arc::make_mut(&mut world.layout).begin_change_to(&target.map(node_id));
+            let (view, mut out) = (Arc::new(world.view(0)), Output::default());
+            let unit = &mut world.nodes[0].units[0];
+            unit.shard.shared.view.replace(&view);
+            unit.shard.set_full_members([node_id(full)].into());
+            let mut cx = unit.shard.shared.context(world.now, &mut unit.table, &mut out);
+            assert_eq!(cx.draws_on_reserve(PartitionId(0), &[], Cause::Sync), draws, "{target:?}");
+        }
+    }
 }

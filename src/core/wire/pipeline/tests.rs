@@ -125,6 +125,22 @@ fn a_script_is_ordered_with_every_command_on_its_partition() {
 }
 
 #[test]
+fn scripts_that_took_too_long_together_go_on_in_shorter_runs() {
+    let mut driver = on_single_node();
+    Arc::make_mut(driver.view.layout.as_mut().unwrap()).feature_level = 4;
+    driver.send(&["EVALSHA s 1 k"; 17].join("|"));
+    assert_eq!(driver.running(), [0]);
+    driver.end(0, &Fault::TimedOut);
+    for length in [16, 4] {
+        assert_eq!(driver.running(), [1]);
+        assert_eq!(driver.pipeline.runs[&1].len(), length);
+        driver.end(1, &crate::redis::run_too_long());
+    }
+    assert_eq!(driver.running(), [1]);
+    assert!(driver.pipeline.runs.is_empty());
+}
+
+#[test]
 fn a_transaction_that_reads_one_key_is_strict_at_quorum_and_keeps_other_levels() {
     for (level, commands, expected) in [
         ("quorum", "MULTI|GET a|TTL a|EXEC", Consistency::Strict),

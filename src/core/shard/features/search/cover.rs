@@ -377,3 +377,39 @@ pub(super) fn incomplete(
     );
     Fault::Unavailable { needed, answered, detail }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::protocol::Output;
+    use crate::shard::tests::harness::world::{Faults, World};
+
+    /// Runs searches that begin 10 ms apart, and that each node answers after `took_ms`. Returns
+    /// whether the last one turned to another node.
+    fn fails_over(cx: &mut Context<'_>, searches: u64, took_ms: u64) -> bool {
+        let (first, mut has_failed_over) = (cx.now.mono, false);
+        for began in (0..searches).map(|number| first.plus_ms(10 * number)) {
+            let deadline = began.plus_ms(3_000);
+            let timing =
+                Timing { deadline, reply_timeout_ms: 750, resend_ms: 0, partial_from: None };
+            let (mut cover, mut index) = (Cover::new(1, timing, Demand::ONE), 0);
+            let from = cover.assign(cx.view, began, &mut index).unwrap()[0].node;
+            cx.now.mono = began.plus_ms(took_ms);
+            cover.excuse_busy(cx);
+            has_failed_over = !cover.assign(cx.view, cx.now.mono, &mut index).unwrap().is_empty();
+            cover.time_answer(cx, Responder { request_index: 1, from });
+        }
+        has_failed_over
+    }
+
+    #[test]
+    fn a_search_waits_for_a_node_as_long_as_others_needed_and_at_most_half_its_time() {
+        let faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
+        let (mut world, mut out) = (World::new(1, 4, 1, 3, 1, faults), Output::default());
+        let unit = &mut world.nodes[3].units[0];
+        let cx = &mut unit.shard.shared.context(world.now, &mut unit.table, &mut out);
+        assert!(fails_over(cx, 1, 900));
+        assert!(!fails_over(cx, 10, 900));
+        assert!(fails_over(cx, 10, 1_600));
+    }
+}
