@@ -309,6 +309,10 @@ bugs! {
     LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
     /// A slot whose leader failed waits for the next write of its partition. K1.
     LogSlotLeftPending = "log-slot-left-pending",
+    /// Recovery skips the votes that share a record. L1.
+    SharedVotesNotRecovered = "shared-votes-not-recovered",
+    /// A large value is freed with its vote, although the applied write refers to it. W2.
+    ValueFreedWithVote = "value-freed-with-vote",
     /// A plain write is timestamped by its leader's own wall clock, however slow. K1.
     SetTrustsOwnClock = "set-trusts-own-clock",
     /// A quorum read has the envelope of feature level 4 at every level. P3.

@@ -5,6 +5,9 @@
 //! the replies and messages whose puts are durable. The others are held back, in order, until the
 //! WAL confirms their puts. Invariant: nothing that depends on a put is sent before that put is
 //! durable.
+//!
+//! A batch that only applies decided log entries waits for the next one, as long as no output
+//! depends on it. The votes for those entries are durable, so it needs no fsync of its own.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -32,6 +35,8 @@ use crate::time::{ClockCheck, ClockRange, Mono, Now};
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
 /// long job does not delay requests.
 const TURN_UNITS: u32 = 512;
+/// The longest that a batch waits for the next one, in milliseconds.
+const BATCH_DELAY_MS: u64 = 20;
 
 /// A shard, its half of the store, and the output that is waiting for durability.
 #[derive(Debug)]
@@ -40,6 +45,8 @@ pub struct Worker {
     store: Store,
     durable: Seq,
     last_turn: Mono,
+    /// When a delayed batch goes to the WAL.
+    batch_due: Option<Mono>,
     replies: HeldBack<HeldReply>,
     /// A lower bound on the earliest deadline of the held replies.
     earliest_deadline: Option<Mono>,
@@ -94,6 +101,7 @@ impl Worker {
             store,
             durable: Seq(0),
             last_turn: Mono(u64::MAX),
+            batch_due: None,
             replies: HeldBack::default(),
             earliest_deadline: None,
             messages: HeldBack::default(),
@@ -326,7 +334,15 @@ impl Worker {
     /// One turn: takes all of `inputs`, and appends to `turn`.
     pub fn turn(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
         self.step_ahead(now, inputs, turn);
-        turn.batch = self.store.take_batch();
+        let may_wait = self.store.delayable_after().is_some_and(|seq| !self.awaits_put_after(seq));
+        let due = may_wait.then(|| self.batch_due.unwrap_or(now.mono.plus_ms(BATCH_DELAY_MS)));
+        self.batch_due = due.filter(|&due| due > now.mono);
+        sometimes!("an applied log entry waited for the next batch", self.batch_due.is_some());
+        turn.batch = if self.batch_due.is_none() { self.store.take_batch() } else { None };
+    }
+
+    fn awaits_put_after(&self, seq: Seq) -> bool {
+        self.replies.newest().max(self.messages.newest()) > seq || self.shard.awaits_put_after(seq)
     }
 
     /// Steps inputs early, without taking the batch. A full turn must follow to hand the puts to
@@ -355,6 +371,7 @@ impl Worker {
         }
         self.store.budget.shard = self.shard.memory_use();
         self.store.evicts = self.shard.has_evicting_buckets();
+        self.store.share_values_from(self.shard.value_bytes_min());
         turn.reads.append(&mut self.store.take_reads());
         self.messages.release(self.durable, &mut turn.messages);
         for (seq, node, message) in self.output.messages.drain(..) {
@@ -425,7 +442,7 @@ impl Worker {
 
     /// When the next turn is due even if nothing happens.
     pub fn deadline(&self) -> Option<Mono> {
-        self.shard.deadline().into_iter().chain(self.earliest_deadline).min()
+        self.shard.deadline().into_iter().chain(self.earliest_deadline).chain(self.batch_due).min()
     }
 
     /// Whether the next turn has something to do at once.
@@ -484,6 +501,11 @@ impl<T> HeldBack<T> {
         if !self.0.is_empty() {
             out.extend(self.due(durable));
         }
+    }
+
+    /// The newest put that something waits for.
+    fn newest(&self) -> Seq {
+        self.0.back().map_or(Seq(0), |(seq, _)| *seq)
     }
 
     /// Like [`HeldBack::add`], but returns the item; `None` = it was queued.

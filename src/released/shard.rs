@@ -4,8 +4,8 @@ pub use peerage_core::legacy::Message;
 pub use peerage_core::shard::{
     BATCH_LOG_BUCKET, Batch, ChangesMessage, Counters, Divergence, Envelope, Group, HINT_BUCKET,
     HandMove, HintBytes, HintsHeld, IndexEntry, Late, Lookup, Pressure, REFUSED_BUCKET, Record,
-    Records, Recovered, SearchMessage, Seq, ShardConfig, ShardId, Stamp, SyncConfig, Table, Ticket,
-    hinted,
+    Records, Recovered, SearchMessage, Seq, ShardConfig, ShardId, Stamp, StoredVote, SyncConfig,
+    Table, Ticket, hinted,
 };
 
 pub use super::adapters::shard::{Input, Output, Shard};

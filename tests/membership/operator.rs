@@ -99,7 +99,7 @@ fn a_cluster_of_the_first_release_changes_only_after_its_upgrade() {
     assert_eq!(settle(&nodes[0], 3)["feature_level"], 5);
     succeed(&nodes[0], "cluster add n4 --yes");
     settle(&nodes[0], 4);
-    assert!(nodes.iter().chain([&fourth]).all(|node| log_format(node) == 4));
+    assert!(nodes.iter().chain([&fourth]).all(|node| log_format(node) == 5));
     assert_recorded_data(&fourth);
     assert_verified(&fourth);
 }

@@ -33,6 +33,8 @@ const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
 const SLOT_REBUILD: u8 = 3;
 const SLOT_PEER_POSITIONS: u8 = 4;
+/// Comes before the first record that holds a level-5 layout. It makes the WAL move to format 5.
+pub(crate) const SLOT_LOG_FORMAT_5: u8 = 11;
 /// Comes before the first record that holds a level-4 layout. Earlier releases do not know this
 /// slot, and so refuse the log as newer.
 const SLOT_LEVEL_4: u8 = 12;
@@ -133,6 +135,9 @@ impl Journal {
             if layout.has_level_4() {
                 self.write(SLOT_LEVEL_4, &(), out);
             }
+            if layout.has_level_5() {
+                self.write(SLOT_LOG_FORMAT_5, &(), out);
+            }
         }
         if layout.has_level_5() { FORMAT_OF_LEVEL_5 } else { FORMAT }
     }
@@ -161,7 +166,9 @@ impl Recovered {
                 SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
                 SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
-                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 => decode::<()>(slot, body)?,
+                SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 | SLOT_LOG_FORMAT_5 => {
+                    decode::<()>(slot, body)?;
+                }
                 SLOT_CHAIN.. => recovered.chain.push(Arc::new(decode(slot, body)?)),
                 _ => return Err(newer(slot)),
             }

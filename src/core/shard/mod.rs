@@ -42,7 +42,9 @@ pub use protocol::{
     Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt, ShardId, Stamp,
     TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
-pub use replica::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Table};
+pub use replica::{
+    Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, StoredVote, Table,
+};
 pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse};
 pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};

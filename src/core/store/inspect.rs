@@ -12,10 +12,15 @@ use super::format::record::{
     HEADER_BYTES, Header, Kind, Seed, decode_clock, decode_write, encode_write, verify,
 };
 use super::format::segment::{SEGMENT_HEADER_BYTES, Segment};
+use super::format::value::{Reference, Value, ValueId};
+use super::format::votes::decode_votes;
 use super::wal::compaction::request_ids::decode_stamp;
-use crate::causality::{NodeId, PartitionClock};
-use crate::hash::PartitionId;
+use crate::causality::{Dot, Entry, NodeId, Object, PartitionClock};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::{Record, Stamp};
+
+/// A Value record is shown as a key of this bucket, with its payload as the only entry.
+pub const VALUE_BUCKET: BucketId = BucketId(u32::MAX - 4);
 
 /// Most of a segment is zeros, which are skipped a block at a time.
 const ZEROS: [u8; 1_024] = [0; 1_024];
@@ -92,7 +97,7 @@ impl InspectedSegment {
     }
 
     /// Returns every valid record in `bytes`, the contents of the file from `offset` on. Invalid
-    /// bytes are skipped.
+    /// bytes are skipped. A record with several votes is listed once for each.
     pub fn records(self, bytes: &[u8], offset: u64) -> Vec<Inspected> {
         let mut records = Vec::new();
         let mut at = 0;
@@ -100,7 +105,7 @@ impl InspectedSegment {
             let place = offset + to_u64(at);
             if let Some(header) = verify(&bytes[at..], self.seed, place) {
                 let length = header.bytes();
-                if let Some(contents) = contents(&header, &bytes[at..at + length]) {
+                for contents in contents(&header, &bytes[at..at + length]).unwrap_or_default() {
                     records.push(Inspected {
                         offset: place,
                         length: to_u64(length),
@@ -121,8 +126,20 @@ impl InspectedSegment {
     }
 }
 
-fn contents(header: &Header, bytes: &[u8]) -> Option<InspectedKind> {
-    Some(match header.kind {
+fn contents(header: &Header, bytes: &[u8]) -> Option<Vec<InspectedKind>> {
+    let only = match header.kind {
+        Kind::Votes => {
+            let votes = decode_votes(header, bytes)?.into_iter();
+            return Some(votes.map(|vote| InspectedKind::Key(Box::new(vote.record()))).collect());
+        }
+        Kind::Value => {
+            let Value { id, hlc, payload } =
+                Value::decode(header, &Bytes::copy_from_slice(bytes), 0)?;
+            let key = value_key(id, crc32c::crc32c(&payload));
+            let entries = vec![Entry::register(Dot::default(), hlc, payload)];
+            let object = Object { entries, ..Object::default() };
+            InspectedKind::Key(Box::new(Record::without_event(key, header.partition, object)))
+        }
         Kind::Write | Kind::Forget => {
             let record = decode_write(header, &Bytes::copy_from_slice(bytes))?;
             InspectedKind::Key(Box::new(record))
@@ -137,14 +154,26 @@ fn contents(header: &Header, bytes: &[u8]) -> Option<InspectedKind> {
         }
         Kind::Commit => InspectedKind::Commit,
         Kind::Noop => InspectedKind::Noop,
-    })
+    };
+    Some(vec![only])
+}
+
+/// If a stored entry refers to a Value: the key under which that is shown, and the real tag.
+pub fn referenced_value(entry: &Entry) -> Option<(Key, u8)> {
+    Reference::of(entry).map(|it| (value_key(it.id, it.crc), it.tag))
+}
+
+/// A serial number may be used again once its record is gone, so the name has the checksum too.
+fn value_key(id: ValueId, crc: u32) -> Key {
+    let name = [&id.serial.to_le_bytes()[..], &crc.to_le_bytes()].concat();
+    Key::at(id.token, VALUE_BUCKET, name.into())
 }
 
 /// Decodes one record without verifying its checksum, so that codec tests can feed it arbitrary
 /// bytes. The WAL itself never decodes an unverified record.
 pub fn decode_unverified(bytes: &[u8]) -> Option<InspectedKind> {
     let header = Header::decode(bytes)?;
-    contents(&header, bytes.get(..header.bytes())?)
+    contents(&header, bytes.get(..header.bytes())?)?.into_iter().next()
 }
 
 #[doc(hidden)]

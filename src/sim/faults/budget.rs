@@ -103,7 +103,10 @@ fn spares(
     if bytes.start < InspectedSegment::header_bytes() {
         return false;
     }
-    let Some(touched) = ledger.touched(place, file, bytes.clone()) else { return false };
+    let Some(mut touched) = ledger.touched(place, file, bytes.clone()) else { return false };
+    for (file, bytes) in ledger.holders_of_values(place, file, bytes) {
+        touched.extend(ledger.touched(place, file, bytes).unwrap_or_default());
+    }
     touched.iter().all(|found: &&Inspected| match &found.contents {
         InspectedKind::Key(record) => {
             ledger.is_replaced(place, found.lsn, &record.key)

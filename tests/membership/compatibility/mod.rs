@@ -203,7 +203,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
         assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
         nodes[0].start();
         nodes[0].wait_ready();
-        for (level, format) in [(2, 3), (5, 4)] {
+        for (level, format) in [(2, 3), (5, 5)] {
             for node in &nodes {
                 wait_for("the level", || (node.status()["feature_level"] == level).then_some(()));
                 assert_recorded_data(node);
@@ -251,5 +251,5 @@ fn directories_of_the_first_release_open_whole_and_keep_their_format() {
 
 #[test]
 fn a_new_cluster_starts_in_the_newest_format() {
-    assert_eq!(log_format(&Node::cluster(1, &[])[0]), 4);
+    assert_eq!(log_format(&Node::cluster(1, &[])[0]), 5);
 }

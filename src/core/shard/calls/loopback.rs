@@ -27,6 +27,11 @@ impl Loopback {
         self.durable
     }
 
+    /// Whether a message waits for a put that is newer than `seq`.
+    pub(crate) fn awaits_put_after(&self, seq: Seq) -> bool {
+        self.deferred.last_key_value().is_some_and(|((awaited, _), _)| *awaited > seq)
+    }
+
     /// Records that every put up to `upto` is durable, and releases the messages that waited.
     pub(crate) fn on_durable(&mut self, upto: Seq) {
         self.durable = self.durable.max(upto);

@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 
 use super::client::LogClient;
+use super::log::stored::value_bytes_min;
 use super::page_cache::PageCache;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
@@ -13,7 +14,7 @@ use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
 use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::open_rounds::OpenRounds;
 use crate::shard::replica::partition::undo::has_head;
-use crate::shard::replica::{Duty, Partition, Records, is_in_index};
+use crate::shard::replica::{Duty, Partition, Record, Records, is_in_index};
 use crate::shard::replication::serve::Local;
 use crate::shard::replication::{AntiEntropy, serve};
 use crate::shard::view::Quorum;
@@ -65,6 +66,11 @@ impl Env<'_, '_> {
     /// Whether values name their rounds, so that plain writes can outlast them.
     pub(super) fn names_rounds(&self) -> bool {
         !self.quorums.has_primary && self.cx.view.has_level_5()
+    }
+
+    /// The length from which a vote shares a payload with the record that applies it.
+    pub(super) fn value_bytes_min(&self) -> Option<usize> {
+        value_bytes_min(self.cx.view, Some(self.page_bytes))
     }
 
     /// Where this replica notes the rounds that it hears of, if they have names.
@@ -133,6 +139,7 @@ impl Env<'_, '_> {
         let (records, is_finished) = self.merge(entry);
         if !records.is_empty() {
             self.cx.partitions.store(self.cx.table, records, None);
+            self.cx.table.allow_delay();
         }
         is_finished
     }
@@ -141,6 +148,9 @@ impl Env<'_, '_> {
     pub(super) fn merge(&mut self, entry: &LogEntry) -> (Records, bool) {
         let is_in_order = self.has_applied(entry.head.before)
             && self.owned().undo.is_whole_before(entry.head.last);
+        if is_in_order && let Some(record) = self.merge_successor(entry) {
+            return (Records::from_buf([record]), true);
+        }
         let (mut found, mut waiting) = (SmallVec::<[_; 2]>::new(), 0);
         for item in &entry.items {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
@@ -178,6 +188,27 @@ impl Env<'_, '_> {
         }
 
         (records, waiting == 0)
+    }
+
+    /// The short path for an entry with one write (`replica/partition/successor.rs`).
+    fn merge_successor(&mut self, entry: &LogEntry) -> Option<Box<Record>> {
+        let (item, others) = entry.items.split_first()?;
+        let is_single = item.dots.len() == 1 && others.iter().all(|it| it.dots.is_empty());
+        if !is_single
+            || item.key.bucket.is_internal()
+            || self.has_snapshots()
+            || self.owned().undo.is_torn()
+            || self.owned().clock().contains(item.dots[0])
+        {
+            return None;
+        }
+        let Fetch::Found(Some(stored)) = self.stored(item, true) else { return None };
+        let record =
+            self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stored, item)?;
+        if let Some(entry) = item.object.entries.first() {
+            self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
+        }
+        Some(record)
     }
 
     /// Whether an item is a page or a head that can be merged at any time, without the disk.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::log::acceptor::Acceptor;
+use super::log::stored::State;
 use super::results;
 use crate::api::RequestId;
 use crate::causality::{Dot, Entry, RoundId};
@@ -25,10 +25,8 @@ pub struct AcceptedEntry {
 impl AcceptedEntry {
     /// The entry in an acceptor record, unless it has no writes or has dropped them.
     pub fn of(record: &Record) -> Option<Self> {
-        let acceptor: Acceptor =
-            postcard::from_bytes(&record.object.entries.first()?.payload).ok()?;
         let (ballot, entry) =
-            acceptor.vote().cloned().filter(|(_, entry)| !entry.items.is_empty())?;
+            State::decode(&record.object)?.vote.filter(|(_, entry)| !entry.items.is_empty())?;
         let entry = Arc::unwrap_or_clone(entry);
         let requests = entry.items.iter().flat_map(results::requests_in).collect();
         Some(Self {

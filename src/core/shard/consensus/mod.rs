@@ -106,6 +106,7 @@ use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};
 use leader::POLL_MS;
 use log::ConsensusLog;
+pub(crate) use log::stored::value_bytes_min;
 pub(crate) use pages::page_key;
 use quorums::Quorums;
 use snapshots::Snapshots;

@@ -31,7 +31,7 @@ use crate::shard::calls::latency::Latency;
 use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
-use crate::shard::consensus::Consensus;
+use crate::shard::consensus::{Consensus, value_bytes_min};
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
@@ -323,6 +323,19 @@ impl Shard {
     /// Makes the shard evict as soon as it has more than so many evictable keys.
     pub fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
         self.features.evictor.keys_max = keys;
+    }
+
+    /// Whether the shard itself waits for a put that is newer than `seq`. Observers of changes and
+    /// a node that is stopping wait for every put.
+    pub(crate) fn awaits_put_after(&self, seq: Seq) -> bool {
+        self.shared.loopback.awaits_put_after(seq)
+            || self.shared.partitions.stream.wants_records
+            || self.shared.health.is_stopping
+    }
+
+    /// The length from which the store may share payloads; `None` below feature level 5.
+    pub(crate) fn value_bytes_min(&self) -> Option<usize> {
+        value_bytes_min(&self.shared.view, self.features.consensus.page_bytes)
     }
 
     pub(crate) fn has_evicting_buckets(&self) -> bool {

@@ -8,6 +8,7 @@ mod rate_limit;
 pub(crate) mod repairs;
 pub(crate) mod requests;
 mod status;
+mod stored_vote;
 mod table;
 mod write_clock;
 
@@ -20,5 +21,6 @@ pub(crate) use partition::{Minted, Partition, Seen, Write, WriteEffect};
 pub(crate) use repairs::RepairSchedule;
 pub(crate) use requests::{FencedRequest, RequestTable, WriteIdentity, identity};
 pub(crate) use status::{Condition, Duty};
+pub use stored_vote::StoredVote;
 pub use table::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, Table};
 pub(crate) use table::{has_records, is_in_index};

@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::StoredVote;
 use crate::api::Cause;
 use crate::causality::{Dot, Dots, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -24,6 +25,15 @@ pub trait Table {
 
     /// Stores the records atomically, even across a crash. They are readable at once.
     fn put(&mut self, batch: Batch) -> Seq;
+
+    /// Stores an acceptor's state, atomically with `records`, which may be none. The votes of one
+    /// turn may share a record on disk.
+    fn put_vote(&mut self, vote: StoredVote<'_>, records: Records) -> Seq {
+        self.put(vote.batch(records))
+    }
+
+    /// Lets the put that was just made wait for a later one, unless some output depends on it.
+    fn allow_delay(&mut self) {}
 
     /// Makes the put that was just made wait for an fsync at every durability level.
     fn require_sync(&mut self) {}

@@ -6,7 +6,7 @@
 //!
 //! The body begins with a checksum of the records' checksums, in order (4 bytes). For each record
 //! it then has the LSN (u64), token (u64), partition (u16), kind (u8) and slot (u8). For a Write or
-//! Forget, the dots that it gained follow, encoded as in the record.
+//! Forget, the dots that it gained follow, encoded as in the record. For Votes, the voters follow.
 //!
 //! Hot records are counted by LSN, which increases by one per record, Commits included, across all
 //! hot segments. Cold records are counted by position. A Commit with count c and n entries covers
@@ -25,6 +25,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{Reader, dots_bytes};
 use super::record::{HEADER_BYTES, Header, Kind, body_end, encode, key_range, read_dots};
+use super::votes::{read_voters, voter_list};
 use crate::causality::Dots;
 use crate::hash::{PartitionId, Token};
 
@@ -42,6 +43,8 @@ pub(in crate::store) struct Name {
     pub(in crate::store) slot: u8,
     /// The dots that the record added to its partition's clock.
     pub(in crate::store) dots: Dots,
+    /// The acceptor keys of a Votes record.
+    pub(in crate::store) voters: Vec<(Token, PartitionId)>,
 }
 
 /// The body of a Commit.
@@ -101,6 +104,7 @@ impl Name {
             kind: header.kind,
             slot: header.slot,
             dots: Dots::new(),
+            voters: Vec::new(),
         }
     }
 }
@@ -143,10 +147,12 @@ pub(in crate::store) fn commit_bytes(name_bytes: usize) -> usize {
     (HEADER_BYTES + 4 + name_bytes).next_multiple_of(8)
 }
 
-/// The bytes of a key's record that encode the dots added to its partition's clock.
+/// The bytes of a key's record that encode the dots added to its partition's clock, or the
+/// voters of a Votes record.
 fn gained<'a>(header: &Header, record: &'a [u8]) -> &'a [u8] {
     if !header.kind.is_of_key() {
-        return &[];
+        let voters = (header.kind == Kind::Votes).then(|| voter_list(record));
+        return voters.flatten().unwrap_or_default();
     }
     let rest = &record[key_range(header).end..];
     &rest[..dots_bytes(rest).expect("the store wrote this record")]
@@ -168,5 +174,6 @@ fn read_name(reader: &mut Reader<'_>) -> Option<Name> {
     let partition = PartitionId(reader.u16()?);
     let (kind, slot) = (Kind::from_code(reader.u8()?)?, reader.u8()?);
     let dots = if kind.is_of_key() { read_dots(reader)? } else { Dots::new() };
-    Some(Name { lsn, token, partition, kind, slot, dots })
+    let voters = if kind == Kind::Votes { read_voters(reader)? } else { Vec::new() };
+    Some(Name { lsn, token, partition, kind, slot, dots, voters })
 }

@@ -12,6 +12,8 @@ const CLASS_BITS: u32 = 12;
 const SEGMENT_BITS: u32 = 24;
 /// Mantissa of a size class: a read is less than 1 % longer than its record.
 const MANTISSA_BITS: u32 = 7;
+/// Added to the size class of a record that several keys share. No real class is this high.
+const SHARED: u64 = 3 << (CLASS_BITS - 2);
 /// Segment number of records that are not in the WAL yet.
 const PENDING: u64 = (1 << SEGMENT_BITS) - 1;
 /// Segment number of lost records whose location is unknown.
@@ -28,7 +30,7 @@ pub(in crate::store) const SEGMENT_BYTES_MAX: u64 = 8 << OFFSET_BITS;
 /// | --- | --- |
 /// | 24 | segment number; the two largest mean "not in the WAL yet" and "lost" |
 /// | 28 | offset in the file, in units of 8 bytes |
-/// | 12 | size class: how many bytes to read |
+/// | 12 | size class: how many bytes to read; 3,072 more for a Votes record |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::store) struct Location(pub(in crate::store) u64);
 
@@ -45,6 +47,16 @@ impl Location {
     /// The `number`-th record of a shard that is not in the WAL yet.
     pub(in crate::store) fn pending(number: u64) -> Self {
         Self((PENDING << (OFFSET_BITS + CLASS_BITS)) | (number & NUMBER_MASK))
+    }
+
+    /// The same location, for the keys that share a Votes record there.
+    pub(in crate::store) fn shared(self) -> Self {
+        Self(self.0 | SHARED)
+    }
+
+    /// Whether it is in a file, and counts towards the live bytes there.
+    pub(in crate::store) fn counts_as_live(self) -> bool {
+        self.segment().is_some() && self.0 & SHARED != SHARED
     }
 
     /// A record that is known to be lost.
@@ -72,7 +84,8 @@ impl Location {
 
     /// The number of bytes to read: the record's length, rounded up by less than 1 %.
     pub(in crate::store) fn read_bytes(self) -> u64 {
-        size_of_class(self.0 & ((1 << CLASS_BITS) - 1)) * 8
+        let class = self.0 & ((1 << CLASS_BITS) - 1);
+        size_of_class(class.checked_sub(SHARED).unwrap_or(class)) * 8
     }
 }
 
@@ -89,7 +102,7 @@ fn size_class(units: u64) -> u64 {
     let mantissa = units.div_ceil(1 << shift);
     // Rounding up may carry into the next power of two; the sum below then lands on its class.
     let class = (u64::from(shift) << MANTISSA_BITS) + mantissa;
-    assert!(class < 1 << CLASS_BITS, "a record is shorter than a segment");
+    assert!(class < SHARED, "a record is shorter than a segment");
     class
 }
 

@@ -36,3 +36,5 @@ pub(super) mod record;
 pub(super) mod segment;
 pub(super) mod segment_reader;
 pub(super) mod sidecar;
+pub(super) mod value;
+pub(super) mod votes;

@@ -38,6 +38,8 @@
 //! | 3 | `ClockAdopt` | a partition's clock, after a compaction, a key comparison or a retirement |
 //! | 4 | Control | control-plane state; the newest record of each slot is current |
 //! | 5 | Stamp | the stamp of a request whose record compaction dropped; only in cold segments |
+//! | 6 | Votes | the acceptor records of several partitions (`votes.rs`); from log format 5 |
+//! | 7 | Value | a large payload that Writes refer to (`value.rs`); from log format 5 |
 //! | 13 | Commit | the end of a group |
 //! | 14 | Noop | nothing, or zeros |
 //!
@@ -81,6 +83,8 @@
 //! | u64 | with flag 4: the XOR of the two halves of the request id |
 //! | varint n, n bytes | with flag 8: path |
 //! | varint n, n bytes | payload, as `api/collection/` and `api/convergent/` describe it |
+//!
+//! With the tag 63, the payload is a reference to a Value record.
 //!
 //! From feature level 3, a path of one zero byte marks a value that hides the losing siblings from
 //! the consensus log, also after it expires. From level 4, that byte or a 1 may be followed by two
@@ -153,6 +157,10 @@ pub(in crate::store) enum Kind {
     Control,
     /// The idempotency record of a request whose write a compaction dropped.
     Stamp,
+    /// The acceptor records of several partitions.
+    Votes,
+    /// A large payload that Writes refer to.
+    Value,
     /// The end of a commit group.
     Commit,
     /// Filler, so that the last acknowledged group is not the last group in the WAL.
@@ -212,7 +220,7 @@ impl Kind {
 
     /// Whether the record counts towards the live bytes of the segment it is appended to.
     pub(in crate::store) fn counts_as_live(self) -> bool {
-        matches!(self, Self::Write | Self::Control)
+        matches!(self, Self::Write | Self::Value | Self::Control)
     }
 
     pub(in crate::store) fn code(self) -> u8 {
@@ -222,18 +230,22 @@ impl Kind {
             Self::ClockAdopt => 3,
             Self::Control => 4,
             Self::Stamp => 5,
+            Self::Votes => 6,
+            Self::Value => 7,
             Self::Commit => 13,
             Self::Noop => 14,
         }
     }
 
     pub(in crate::store) fn from_code(code: u8) -> Option<Self> {
-        const ALL: [Kind; 7] = [
+        const ALL: [Kind; 9] = [
             Kind::Write,
             Kind::Forget,
             Kind::ClockAdopt,
             Kind::Control,
             Kind::Stamp,
+            Kind::Votes,
+            Kind::Value,
             Kind::Commit,
             Kind::Noop,
         ];

@@ -79,7 +79,7 @@ pub(in crate::store) const SEGMENT_HEADER_BYTES: usize = 64;
 /// The format of segments and sidecars, and of MANIFEST at feature level 1: the oldest one read.
 pub(in crate::store) const FORMAT: u16 = 2;
 /// The format of MANIFEST at feature level 3. At level 2 it is 3.
-pub(in crate::store) const FORMAT_MAX: u16 = 4;
+pub(in crate::store) const FORMAT_MAX: u16 = 5;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"PEERSEG1";
 const MANIFEST_MAGIC: [u8; 8] = *b"PEERMAN1";

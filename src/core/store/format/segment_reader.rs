@@ -231,6 +231,8 @@ fn torn_from(records: &[Found], first: Option<u64>) -> Option<u64> {
             | Kind::ClockAdopt
             | Kind::Control
             | Kind::Stamp
+            | Kind::Votes
+            | Kind::Value
             | Kind::Noop => record.header.group(),
         };
     }

@@ -22,7 +22,7 @@
 //! | 36 | 4 | zero |
 //! | 40 | 32 | the last four fields of the segment's MANIFEST entry |
 //! | 72 | 8 | zero |
-//! | 80 | 40 each | entries, one per Write and Forget, in segment order |
+//! | 80 | 40 each | entries, one per Write, Forget, vote, Value and reference, in segment order |
 //! | | | trailer, in postcard encoding |
 //! | | 4 | length of the trailer |
 //! | at the end | 4 | checksum of everything before |
@@ -37,7 +37,10 @@
 //! | 24 | 8 | location: segment (24 bits), offset / 8 (28), size class (12) |
 //! | 32 | 4 | bucket |
 //! | 36 | 2 | partition |
-//! | 38 | 2 | 1 = with siblings, 2 = without, 3 = Forget |
+//! | 38 | 2 | 1 = with siblings, 2 = without, 3 = Forget, 4 = Value, 5 = reference |
+//!
+//! The last two have the token of a Value, and its serial number in place of a fingerprint. The
+//! location of a reference is that of the Write that holds it.
 //!
 //! The trailer holds, in order:
 //!
@@ -65,12 +68,14 @@ use super::record::{
     Clocks, HEADER_BYTES, Header, Kind, decode_clock, decode_control, decode_write,
 };
 use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
+use super::value::{Reference, Value};
+use super::votes::decode_votes;
 use crate::api::convergent::spans::is_span;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
-use crate::shard::{REFUSED_BUCKET, Stamp};
+use crate::shard::{REFUSED_BUCKET, Stamp, StoredVote};
 use crate::store::recovery::replay::Control;
 use crate::store::table::clock_buffer::ClockBuffer;
 use crate::store::wal::compaction::request_ids::decode_stamp;
@@ -112,6 +117,10 @@ pub(in crate::store) enum State {
     Tombstone,
     /// The record is lost.
     Lost,
+    /// No key, but a Value record.
+    Value,
+    /// No key, but a reference to a Value from the record at this location.
+    Reference,
 }
 
 /// The summary of a segment's records.
@@ -173,6 +182,13 @@ struct Metadata {
     first_lsn: Option<u64>,
 }
 
+impl Draft {
+    fn new(header: &Header, mark: u64, place: Location, state: State) -> Self {
+        let Header { token, lsn, partition, bucket, .. } = *header;
+        Self { token, lsn, mark, place, partition, bucket, state, may_expire: false }
+    }
+}
+
 impl Summary {
     /// The highest LSN of a data record; 0 if there is none.
     pub(in crate::store) fn last_lsn(&self) -> u64 {
@@ -195,6 +211,17 @@ impl Summary {
         let place = Location::new(segment.number, offset, u64::from(header.length));
         match header.kind {
             Kind::Write | Kind::Forget => self.add_key(segment, header, bytes, place)?,
+            Kind::Votes => {
+                let shared =
+                    Draft::new(header, StoredVote::key_mark(), place.shared(), State::Live);
+                for StoredVote { partition, token, .. } in decode_votes(header, bytes)? {
+                    self.drafts.push(Draft { token, partition, ..shared });
+                }
+            }
+            Kind::Value => {
+                let serial = Value::decode(header, bytes, 0)?.id.serial;
+                self.drafts.push(Draft::new(header, serial, place, State::Value));
+            }
             Kind::ClockAdopt => {
                 let clock = decode_clock(header, bytes)?;
                 self.clocks.entry(header.partition).or_default().join(&clock);
@@ -265,16 +292,11 @@ impl Summary {
             self.refused.push((record.partition, record.key.clone(), header.lsn, holds));
         }
         self.gained.fold(&mut self.clocks, record.partition, &record.dots);
-        self.drafts.push(Draft {
-            token: header.token,
-            lsn: header.lsn,
-            mark: record.key.mark,
-            place,
-            partition: header.partition,
-            bucket: header.bucket,
-            state,
-            may_expire: false,
-        });
+        self.drafts.push(Draft::new(header, record.key.mark, place, state));
+        for Reference { id, .. } in entries.iter().filter_map(Reference::of) {
+            let draft = Draft::new(header, id.serial, place, State::Reference);
+            self.drafts.push(Draft { token: id.token, ..draft });
+        }
         Some(())
     }
 
@@ -448,6 +470,8 @@ fn encode_entry(bytes: &mut BytesMut, draft: &Draft) {
         State::Live => 1,
         State::ContextOnly => 2,
         State::Tombstone => 3,
+        State::Value => 4,
+        State::Reference => 5,
         State::Lost => unreachable!("a record that was read is not lost"),
     });
 }
@@ -472,6 +496,8 @@ fn decode_entry(bytes: &[u8; ENTRY_BYTES], segment: &Segment) -> Option<Draft> {
             1 => State::Live,
             2 => State::ContextOnly,
             3 => State::Tombstone,
+            4 => State::Value,
+            5 => State::Reference,
             _ => return None,
         },
     })

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::sorter::Sorter;
 use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::{HINT_BUCKET, MemoryBudget, REFUSED_BUCKET, Stamp, TOKEN_TOMBSTONE_BUCKET};
 use crate::store::disk::FileName;
 use crate::store::format::codec::to_usize;
@@ -19,8 +20,10 @@ use crate::store::format::record::{Clocks, Kind, Seed, fold};
 use crate::store::format::segment::Segment;
 use crate::store::format::segment_reader::Contents;
 use crate::store::format::sidecar::{Draft, State, Summary};
+use crate::store::format::value::ValueId;
 use crate::store::messages::{CorruptRegion, Corruption, RecoveredShard, WalConfig};
 use crate::store::table::index::{Entry, Index};
+use crate::store::table::values::References;
 use crate::store::table::{Store, TableParts};
 use crate::store::wal::bloom::Filter;
 use crate::time::Hlc;
@@ -58,6 +61,11 @@ pub(in crate::store) struct Replay {
     clock_records: BTreeMap<PartitionId, (u64, Location)>,
     /// Bytes of Commits and tombstones of cold segments: another compaction would write them again.
     overhead: BTreeMap<u32, u64>,
+    /// Every Value record, and the references of every record by its location.
+    values: BTreeMap<ValueId, Location>,
+    references: BTreeMap<Location, References>,
+    /// The highest serial number in either.
+    last_serial: u64,
     lost_slots: BTreeMap<u8, u64>,
     lost_clocks: BTreeMap<PartitionId, u64>,
     /// The highest timestamp of any value.
@@ -150,10 +158,14 @@ impl Replay {
     }
 
     /// Merges a segment's summary.
-    pub(in crate::store) fn absorb(&mut self, segment: &Segment, summary: Summary) {
+    pub(in crate::store) fn absorb(&mut self, segment: &Segment, mut summary: Summary) {
         self.is_pruned |= segment.cold;
         self.first_lsn = self.first_lsn.into_iter().chain(summary.first_lsn).min();
         self.last_lsn = self.last_lsn.max(summary.last_lsn());
+        self.take_values(&mut summary.drafts);
+        if planted(ExtraBug::SharedVotesNotRecovered) {
+            summary.drafts.retain(|draft| draft.place.counts_as_live());
+        }
         let mut tokens = Vec::with_capacity(summary.drafts.len());
         let tombstones = self.tombstones.entry(segment.number).or_default();
         for draft in &summary.drafts {
@@ -208,6 +220,20 @@ impl Replay {
         self.records += summary.records;
     }
 
+    /// Takes out the drafts that describe no key.
+    fn take_values(&mut self, drafts: &mut Vec<Draft>) {
+        for draft in drafts.extract_if(.., |it| matches!(it.state, State::Value | State::Reference))
+        {
+            let id = ValueId { token: draft.token, serial: draft.mark };
+            self.last_serial = self.last_serial.max(id.serial);
+            if draft.state == State::Value {
+                self.values.insert(id, draft.place);
+            } else {
+                self.references.entry(draft.place).or_default().push(id);
+            }
+        }
+    }
+
     /// Adds an idempotency record, dropping the oldest if there are too many.
     fn take_stamp(&mut self, shard: usize, stamp: (u64, Token, Stamp)) {
         let max = self.stamps_max;
@@ -236,6 +262,13 @@ impl Replay {
                     may_expire: false,
                 });
             }
+            Kind::Votes => {
+                self.damage.unnamed |= name.voters.is_empty();
+                let write = Name { kind: Kind::Write, voters: Vec::new(), ..name.clone() };
+                for &(token, partition) in &name.voters {
+                    self.lose(&Name { token, partition, ..write.clone() });
+                }
+            }
             Kind::ClockAdopt => {
                 let newest = self.lost_clocks.entry(name.partition).or_default();
                 *newest = (*newest).max(name.lsn);
@@ -245,7 +278,8 @@ impl Replay {
                 *newest = (*newest).max(name.lsn);
             }
             // A lost stamp needs no entry: any corruption already clears `is_complete`.
-            Kind::Stamp | Kind::Commit | Kind::Noop => {}
+            // A lost Value is missed by the records that refer to it.
+            Kind::Stamp | Kind::Value | Kind::Commit | Kind::Noop => {}
         }
     }
 
@@ -284,6 +318,8 @@ impl Replay {
                 drafts.iter().filter(is_left).for_each(|draft| expiring.push((draft.token, 0)));
                 self.add_up(&drafts, &mut parts, &mut live);
             }
+            parts.values.last_serial = self.last_serial;
+            parts.values.places().for_each(|place| count_live(&mut live, place));
             let expiring = of_stored_keys(expiring, &parts.index);
             let store = Store::new(TableParts { seeds: seeds.clone(), ..parts });
             stamps.sort_unstable_by_key(|(lsn, token, _)| (*lsn, *token));
@@ -361,10 +397,30 @@ impl Replay {
                     *parts.ttl_counts.entry((draft.partition, draft.bucket)).or_default() += 1;
                     entry = entry.with_ttl();
                 }
+                if let Some(references) = self.references.remove(&draft.place)
+                    && !parts.values.recover(entry, references, &self.values)
+                {
+                    entry.mark_corrupt();
+                    parts.damaged.push(draft.token);
+                    self.report_missing_value(draft);
+                }
                 entries.push(parts.index.with_bucket(entry, draft.bucket));
             }
         }
         parts.index.extend_sorted(&entries);
+    }
+
+    fn report_missing_value(&mut self, holder: &Draft) {
+        self.damage.keys.push((holder.partition, holder.token));
+        // Any other damage explains the loss, and keeps its fingerprint once the key is repaired.
+        if let Some(segment) = holder.place.segment().filter(|_| self.damage.is_none()) {
+            self.damage.regions.push(CorruptRegion {
+                file: FileName::Segment(segment),
+                offset: holder.place.offset(),
+                length: holder.place.read_bytes(),
+                reason: "refers to a missing value",
+            });
+        }
     }
 
     fn shard_of(&self, partition: PartitionId) -> usize {
@@ -393,7 +449,7 @@ fn of_stored_keys(expiring: Sorter<(Token, u64)>, index: &Index) -> Vec<(Token, 
 }
 
 fn count_live(live: &mut BTreeMap<u32, u64>, place: Location) {
-    if let Some(segment) = place.segment() {
+    if let Some(segment) = place.segment().filter(|_| place.counts_as_live()) {
         *live.entry(segment).or_default() += place.read_bytes();
     }
 }

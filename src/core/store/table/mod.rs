@@ -13,6 +13,8 @@ pub(super) mod index;
 mod pressure;
 pub(super) mod read_cache;
 pub(super) mod tail_cache;
+pub(super) mod values;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,6 +28,8 @@ use super::format::location::Location;
 use super::format::record::{
     Clocks, Header, Kind, Seed, decode_object, encode_clock, encode_write, key_range, verify,
 };
+use super::format::value::{Value, ValueId};
+use super::format::votes::find_vote;
 use super::messages::{
     Answer, Ask, CorruptRegions, DiskExcess, Liveness, Move, NewSegment, Placed, ReadId,
     ReadRequest, WalBatch, WalNotification, WalPut,
@@ -38,14 +42,16 @@ use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::shard::{
-    Batch, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record, Seq,
-    TOKEN_TOMBSTONE_BUCKET, Table,
+    ACCEPTOR_BUCKET, Batch, Group, HandMove, IndexEntry, Lookup, Pressure, REFUSED_BUCKET, Record,
+    Records, Seq, StoredVote, TOKEN_TOMBSTONE_BUCKET, Table,
 };
 use budget::Budget;
 use clock_buffer::ClockBuffer;
 use index::{Entry, Index, PositionHint};
 use read_cache::Cache;
 use tail_cache::{Tail, tail_bytes};
+use values::Values;
+use votes::{OpenVotes, PendingVotes};
 
 /// The in-memory storage of one shard. It hands its writes to the WAL for durability.
 #[derive(Debug, Default)]
@@ -63,6 +69,11 @@ pub struct Store {
     last_seq: Seq,
     /// This turn's batch for the WAL.
     outgoing: WalBatch,
+    /// The newest put before that batch, and the number of its puts that may be delayed.
+    handed: Seq,
+    delayable: u64,
+    open_votes: Option<OpenVotes>,
+    values: Values,
     /// The buffer sizes of the last batch that had a put.
     last_capacity: BatchCapacity,
     tail: Tail,
@@ -130,6 +141,8 @@ enum Written {
     Record(Box<Record>),
     /// A snapshot of a partition's clock.
     Clock(PartitionClock),
+    Votes(Box<PendingVotes>),
+    Value(Box<Value>),
 }
 
 /// A record that is in memory.
@@ -138,6 +151,8 @@ enum InMemory<'a> {
     Pending(&'a Key, &'a Object, Seq),
     /// An encoded record, with its offset in the buffer.
     Stored(Header, &'a Bytes, usize),
+    /// One vote of a Votes record, with its put if that is not durable yet.
+    Vote(StoredVote<'a>, Seq),
 }
 
 /// A read under way.
@@ -145,6 +160,8 @@ enum InMemory<'a> {
 struct Reading {
     token: Token,
     place: Location,
+    /// Set if it reads a Value for the record at `token`.
+    value: Option<ValueId>,
     /// The number of earlier attempts that failed verification.
     failed: u8,
 }
@@ -153,6 +170,7 @@ struct Reading {
 #[derive(Debug, Default)]
 pub(super) struct TableParts {
     pub(super) index: Index,
+    pub(super) values: Values,
     pub(super) counts: BTreeMap<(PartitionId, BucketId), u64>,
     pub(super) ttl_counts: BTreeMap<(PartitionId, BucketId), u64>,
     pub(super) clocks: Clocks,
@@ -166,6 +184,8 @@ pub(super) struct TableParts {
 
 /// Consecutive puts of a turn are merged up to this many bytes, to reduce the WAL's bookkeeping.
 const JOINT_BYTES_MAX: usize = 16 * 1024;
+/// A larger batch is never delayed.
+const DELAYED_BYTES_MAX: usize = 64 * 1024;
 /// The maximum preallocation for a batch; a larger batch grows by reallocation.
 const CAPACITY_BYTES_MAX: usize = 256 * 1024;
 
@@ -183,6 +203,7 @@ impl Store {
         Self {
             observed: None,
             index: parts.index,
+            values: parts.values,
             counts: parts.counts,
             ttl_counts: parts.ttl_counts,
             clocks: parts.clocks,
@@ -195,6 +216,15 @@ impl Store {
             damaged: parts.damaged,
             ..Self::default()
         }
+    }
+
+    /// If every put of the next batch may be delayed: the newest put before them.
+    pub(crate) fn delayable_after(&self) -> Option<Seq> {
+        let may_wait = self.delayable > 0
+            && self.delayable == self.last_seq.0 - self.handed.0
+            && self.outgoing.answers.is_empty()
+            && self.outgoing.bytes.len() <= DELAYED_BYTES_MAX;
+        may_wait.then_some(self.handed)
     }
 
     /// Takes this turn's batch for the WAL, if there is one. Call it once after each turn.
@@ -217,6 +247,8 @@ impl Store {
         if puts.is_empty() && freed.is_empty() && answers.is_empty() {
             return None;
         }
+        self.close_votes();
+        (self.handed, self.delayable) = (self.last_seq, 0);
         let mut batch = std::mem::take(&mut self.outgoing);
         batch.evicts = self.evicts;
         if !batch.puts.is_empty() {
@@ -272,21 +304,24 @@ impl Store {
                 Bytes::new()
             }
         };
-        let record = self.verified(reading.place, &bytes);
+        let record = self.verified(reading, &bytes);
         // If the entry was replaced or moved meanwhile, this location will not be requested again.
-        let known = self.index.find(reading.token).iter().any(|entry| entry.place == reading.place);
-        match record {
+        let known = match reading.value {
+            Some(id) => self.values.at(id.token, reading.place).is_some(),
+            None => self.index.find(reading.token).iter().any(|it| it.place == reading.place),
+        };
+        match record.clone() {
             Some(record) if known => self.keep(reading.place, record),
             None if known && may_read_again(reading.failed + 1) => {
                 sometimes!("a record that did not verify was read again");
-                self.request(reading.token, reading.place, reading.failed + 1);
+                self.request(Reading { failed: reading.failed + 1, ..reading });
                 return None;
             }
             None if known => self.on_corrupt(reading),
             Some(_) | None => {}
         }
         self.answer_releases();
-        Some(reading.token)
+        self.gather(reading, record).then_some(reading.token)
     }
 
     /// Prefetches the index entries of up to [`AT_ONCE`] keys, and the records of those flagged as
@@ -306,12 +341,13 @@ impl Store {
 
     /// The part of the budget in use that neither an fsync nor shrinking the caches would free.
     pub(crate) fn needed_bytes(&self) -> usize {
-        self.index.estimated_bytes() + self.budget.charged()
+        self.index.estimated_bytes() + self.values.memory_bytes() + self.budget.charged()
     }
 
     /// The approximate memory used by the index, caches and pending puts, in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.index.estimated_bytes() + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
+        let index = self.index.estimated_bytes() + self.values.memory_bytes();
+        index + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
     }
 
     /// The number of corrupt records found since startup.
@@ -343,7 +379,7 @@ impl Store {
     fn prefetch_pending(&self, count: usize) {
         let records = self.pending.iter().take(count).filter_map(|pending| match &pending.what {
             Written::Record(record) => Some((&**record, pending.hint)),
-            Written::Clock(_) => None,
+            Written::Clock(_) | Written::Votes(_) | Written::Value(_) => None,
         });
         records.clone().for_each(|(record, _)| prefetch::fetch(record));
         records.clone().for_each(|(record, _)| prefetch::fetch(&*record.object.entries));
@@ -359,6 +395,16 @@ impl Store {
             self.pending_bytes -= pending.bytes;
             let record = match pending.what {
                 Written::Record(record) => record,
+                Written::Votes(votes) => {
+                    self.place_votes(&votes, old, place);
+                    continue;
+                }
+                Written::Value(value) => {
+                    if !self.values.relocate(value.id.token, old, place) {
+                        self.free(place);
+                    }
+                    continue;
+                }
                 Written::Clock(clock) => {
                     self.clocks.entry(pending.partition).or_default().join(&clock);
                     self.lost_clocks.remove(&pending.partition);
@@ -380,9 +426,10 @@ impl Store {
     }
 
     fn on_ask(&mut self, ask: &Ask) {
+        let values = &self.values;
         let liveness = |index: &Index, &(token, place, mark): &(Token, Location, Option<u64>)| {
             let entries = index.find(token);
-            if entries.iter().any(|entry| entry.place == place) {
+            if entries.iter().any(|it| it.place == place) || values.at(token, place).is_some() {
                 Liveness::Live
             } else if entries.iter().any(|entry| Some(entry.fingerprint()) == mark) {
                 Liveness::Replaced
@@ -412,8 +459,11 @@ impl Store {
             if self
                 .index
                 .change(token, from, self.index.position_hint(token), |entry| entry.place = to)
+                || self.values.relocate(token, from, to)
             {
-                if let Some(record) = self.cache.find(from).cloned() {
+                if let Some(record) =
+                    self.cache.find(from).filter(|_| from.counts_as_live()).cloned()
+                {
                     self.cache.remove(from);
                     self.cache.insert(to, record);
                 }
@@ -428,10 +478,13 @@ impl Store {
     /// record is in memory. It scans the whole index, which is acceptable because corruption is
     /// rare.
     fn on_corrupt_regions(&mut self, rotten: &CorruptRegions) {
+        let is_hit = |place: Location| {
+            place.segment() == Some(rotten.segment)
+                && rotten.regions.iter().any(|region| region.contains(&place.offset()))
+        };
+        self.mark_values_corrupt(is_hit);
         let marked = self.index.change_all(|entry| {
-            let place = entry.place;
-            let is_corrupt = place.segment() == Some(rotten.segment)
-                && rotten.regions.iter().any(|region| region.contains(&place.offset()));
+            let is_corrupt = is_hit(entry.place);
             if is_corrupt {
                 entry.mark_corrupt();
                 self.damaged.push(entry.token);
@@ -459,16 +512,22 @@ impl Store {
 
     /// Reports a dead record to the WAL. The cache evicts it lazily.
     fn free(&mut self, place: Location) {
-        if place.segment().is_some() {
+        if place.counts_as_live() {
             self.outgoing.freed.push(place);
         }
     }
 
-    /// The record read from `place`, if it passes verification.
-    fn verified(&self, place: Location, bytes: &Bytes) -> Option<Bytes> {
+    /// The record that was read, if it passes verification.
+    fn verified(&self, reading: Reading, bytes: &Bytes) -> Option<Bytes> {
+        let place = reading.place;
         let seed = *self.seeds.get(&place.segment()?)?;
         let header = verify(bytes, seed, place.offset())?;
-        let is_whole = header.kind == Kind::Write && decode_object(&header, bytes, 0).is_some();
+        let is_whole = match (header.kind, reading.value) {
+            (Kind::Write, None) => decode_object(&header, bytes, 0).is_some(),
+            (Kind::Votes, None) => find_vote(&header, bytes, reading.token).is_some(),
+            (Kind::Value, Some(id)) => Value::decode(&header, bytes, 0)?.id == id,
+            _ => false,
+        };
         is_whole.then(|| bytes.slice(..header.bytes()))
     }
 
@@ -497,6 +556,9 @@ impl Store {
     }
 
     fn on_corrupt(&mut self, reading: Reading) {
+        if reading.value.is_some() {
+            return self.mark_values_corrupt(|place| place == reading.place);
+        }
         self.damaged_reads += 1;
         self.damaged.push(reading.token);
         self.index.change(
@@ -507,18 +569,24 @@ impl Store {
         );
     }
 
-    /// The record at `place`, if it is in memory. A pending record comes with its put's sequence
-    /// number.
-    fn in_memory(&mut self, place: Location) -> Option<InMemory<'_>> {
+    /// The record of an index entry, if it is in memory. A pending record comes with its put's
+    /// sequence number.
+    fn in_memory(&mut self, Entry { token, place, .. }: Entry) -> Option<InMemory<'_>> {
         if let Some(index) = place.pending_index(self.pending_first) {
-            let pending = self.pending.get(to_usize(index));
-            if let Some(Pending { what: Written::Record(record), seq, .. }) = pending {
-                return Some(InMemory::Pending(&record.key, &record.object, *seq));
-            }
-            unreachable!("an entry points to a pending record");
+            let Pending { what, seq, .. } = &self.pending[to_usize(index)];
+            return Some(match what {
+                Written::Record(record) => InMemory::Pending(&record.key, &record.object, *seq),
+                Written::Votes(votes) => {
+                    InMemory::Vote(votes.iter().find(|it| it.token == token)?, *seq)
+                }
+                Written::Clock(_) | Written::Value(_) => unreachable!("an entry points to a key"),
+            });
         }
         let (bytes, at) = self.bytes_at(place)?;
         let header = Header::decode(&bytes[at..]).expect("what is kept in memory was whole");
+        if header.kind == Kind::Votes {
+            return Some(InMemory::Vote(find_vote(&header, &bytes[at..], token)?, Seq(0)));
+        }
         Some(InMemory::Stored(header, bytes, at))
     }
 
@@ -527,7 +595,9 @@ impl Store {
         if let Some(index) = place.pending_index(self.pending_first) {
             return match self.pending.get(to_usize(index)).map(|pending| &pending.what) {
                 Some(Written::Record(record)) => record.cause,
-                Some(Written::Clock(_)) | None => Cause::Unsaid,
+                Some(Written::Clock(_) | Written::Votes(_) | Written::Value(_)) | None => {
+                    Cause::Unsaid
+                }
             };
         }
         let header = self.bytes_at(place).and_then(|(bytes, at)| Header::decode(&bytes[at..]));
@@ -551,14 +621,15 @@ impl Store {
         })
     }
 
-    fn request(&mut self, token: Token, place: Location, failed: u8) {
-        if self.reading.values().any(|reading| reading.place == place) {
+    fn request(&mut self, reading: Reading) {
+        let Reading { token, place, .. } = reading;
+        if self.reading.values().any(|other| (other.place, other.token) == (place, token)) {
             return;
         }
         let segment = place.segment().expect("what is not in memory is in a file");
         let id = ReadId(self.next_read);
         self.next_read += 1;
-        self.reading.insert(id, Reading { token, place, failed });
+        self.reading.insert(id, reading);
         self.requested.push(ReadRequest {
             id,
             file: FileName::Segment(segment),
@@ -572,6 +643,7 @@ impl Store {
         while let Some(&entry) = self.index.find(token).iter().find(|it| it.is_corrupt()) {
             self.index.remove(token, entry.place);
             self.free(entry.place);
+            self.release_values(entry);
             let Some(bucket) = self.index.key_bucket(entry) else { continue };
             for (counts, is_counted) in
                 [(&mut self.counts, entry.is_live()), (&mut self.ttl_counts, entry.has_ttl())]
@@ -582,14 +654,56 @@ impl Store {
         }
     }
 
-    fn put_record(&mut self, record: Box<Record>, seq: Seq) -> Tally {
-        let (bytes, gained) = encode_write(&mut self.outgoing.bytes, &record);
+    /// The number that the next pending record gets.
+    fn next_pending(&self) -> u64 {
+        self.pending_first + to_u64(self.pending.len())
+    }
+
+    /// Numbers a put, and makes it part of the last [`WalPut`] or of a new one.
+    #[inline]
+    fn begin_put(&mut self, group: Option<Group>) -> Seq {
+        self.last_seq = Seq(self.last_seq.0 + 1);
+        let seq = self.last_seq;
+        let votes = self.open_votes.map_or(0, |open| open.bytes);
+        match self.outgoing.puts.last_mut() {
+            Some(last)
+                if group.or(last.group).is_none() && last.tally.bytes + votes < JOINT_BYTES_MAX =>
+            {
+                last.seq = seq;
+                return seq;
+            }
+            Some(_) => self.close_votes(),
+            None => {
+                self.outgoing.bytes = self.tail.take_room(self.last_capacity.bytes);
+                self.outgoing.puts.reserve(self.last_capacity.puts);
+                self.outgoing.freed.reserve(self.last_capacity.freed);
+            }
+        }
+        self.outgoing.puts.push(WalPut { seq, group, tally: Tally::default() });
+        seq
+    }
+
+    #[inline]
+    fn add_to_put(&mut self, tally: Tally) {
+        self.outgoing.puts.last_mut().expect("a put has begun").tally += tally;
+    }
+
+    fn put_record(&mut self, record: Box<Record>, seq: Seq) {
+        if matches!(record.key.bucket, ACCEPTOR_BUCKET | TOKEN_TOMBSTONE_BUCKET) {
+            self.close_votes();
+        }
+        let ((bytes, gained), references) = if self.values.has_large_payload(&record.object) {
+            let (lengths, references) = self.encode_holder(&record, seq);
+            (lengths, Some(references))
+        } else {
+            (encode_write(&mut self.outgoing.bytes, &record), None)
+        };
         let is_stamped = record.stamp.is_some();
         let Record { key, partition, object, .. } = &*record;
         if key.bucket == TOKEN_TOMBSTONE_BUCKET {
             self.remove_corrupt(key.token, *partition);
         }
-        let number = self.pending_first + to_u64(self.pending.len());
+        let number = self.next_pending();
         let live = !object.entries.is_empty();
         let entry = Entry::new(key.token, key.mark, Location::pending(number), live);
         let mut entry = self.index.with_bucket(entry, key.bucket);
@@ -602,23 +716,34 @@ impl Store {
         let repairs_lost_record = key.bucket != REFUSED_BUCKET;
         let (replaced, hint) =
             self.index.put(entry, self.index.position_hint(key.token), repairs_lost_record);
-        if let Some(old) = replaced {
-            self.free(old.place);
-        }
-        let was_live = replaced.is_some_and(Entry::is_live);
-        if live != was_live {
-            let count = self.counts.entry((*partition, key.bucket)).or_default();
-            // A lost entry has no known partition or bucket, so it was never counted.
-            *count = if live { *count + 1 } else { count.saturating_sub(1) };
-        }
-        if entry.has_ttl() != replaced.is_some_and(Entry::has_ttl) {
-            let count = self.ttl_counts.entry((*partition, key.bucket)).or_default();
-            *count = if entry.has_ttl() { *count + 1 } else { count.saturating_sub(1) };
+        self.on_replaced(replaced, entry, (*partition, key.bucket));
+        if let Some(references) = references {
+            self.values.add_holder(entry, references);
         }
         let (partition, what) = (*partition, Written::Record(record));
         self.pending.push_back(Pending { what, hint, partition, bytes, seq });
         self.pending_bytes += bytes;
-        Tally { is_stamped, ..Tally::one(bytes, gained) }
+        self.add_to_put(Tally { is_stamped, ..Tally::one(bytes, gained) });
+    }
+
+    /// Frees the record that a new index entry has replaced, and counts the keys.
+    #[inline]
+    fn on_replaced(&mut self, old: Option<Entry>, new: Entry, counted_in: (PartitionId, BucketId)) {
+        if let Some(old) = old {
+            self.free(old.place);
+            if !self.values.is_empty() {
+                self.release_values(old);
+            }
+        }
+        if new.is_live() != old.is_some_and(Entry::is_live) {
+            let count = self.counts.entry(counted_in).or_default();
+            // A lost entry has no known partition or bucket, so it was never counted.
+            *count = if new.is_live() { *count + 1 } else { count.saturating_sub(1) };
+        }
+        if new.has_ttl() != old.is_some_and(Entry::has_ttl) {
+            let count = self.ttl_counts.entry(counted_in).or_default();
+            *count = if new.has_ttl() { *count + 1 } else { count.saturating_sub(1) };
+        }
     }
 }
 
@@ -640,14 +765,19 @@ impl Table for Store {
             if entry.fingerprint() != key.mark {
                 continue;
             }
-            if let Some(known) = self.in_memory(entry.place) {
+            let has_values = !self.values.is_empty();
+            if let Some(known) = self.in_memory(entry) {
                 if known.is_of(key) {
-                    return known.lookup();
+                    if !has_values {
+                        return known.lookup();
+                    }
+                    let (found, seq) = known.lookup();
+                    return (self.resolve(entry, found), seq);
                 }
             } else if entry.is_corrupt() {
                 return (Lookup::Unknown, Seq(0));
             } else {
-                self.request(key.token, entry.place, 0);
+                self.load(entry);
                 return (Lookup::Cold, Seq(0));
             }
         }
@@ -669,28 +799,33 @@ impl Table for Store {
 
     fn put(&mut self, batch: Batch) -> Seq {
         assert!(!batch.records.is_empty(), "a batch holds a record");
-        self.last_seq = Seq(self.last_seq.0 + 1);
-        let seq = self.last_seq;
+        let seq = self.begin_put(batch.group);
         if let Some(observed) = &mut self.observed {
             observed.push((seq, batch.clone()));
         }
-        if self.outgoing.puts.is_empty() {
-            self.outgoing.bytes = self.tail.take_room(self.last_capacity.bytes);
-            self.outgoing.puts.reserve(self.last_capacity.puts);
-            self.outgoing.freed.reserve(self.last_capacity.freed);
-        }
-        let (group, mut tally) = (batch.group, Tally::default());
         for record in batch.records {
-            tally += self.put_record(record, seq);
-        }
-        match self.outgoing.puts.last_mut() {
-            Some(last) if group.or(last.group).is_none() && last.tally.bytes < JOINT_BYTES_MAX => {
-                last.seq = seq;
-                last.tally += tally;
-            }
-            Some(_) | None => self.outgoing.puts.push(WalPut { seq, group, tally }),
+            self.put_record(record, seq);
         }
         seq
+    }
+
+    fn put_vote(&mut self, vote: StoredVote<'_>, records: Records) -> Seq {
+        if !self.may_share(vote) {
+            return self.put(vote.batch(records));
+        }
+        let seq = self.begin_put(None);
+        if let Some(observed) = &mut self.observed {
+            observed.push((seq, vote.batch(records.clone())));
+        }
+        self.add_vote(vote, seq);
+        for record in records {
+            self.put_record(record, seq);
+        }
+        seq
+    }
+
+    fn allow_delay(&mut self) {
+        self.delayable += 1;
     }
 
     fn require_sync(&mut self) {
@@ -702,6 +837,7 @@ impl Table for Store {
     fn adopt(&mut self, partition: PartitionId, clock: &PartitionClock) -> Seq {
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;
+        self.close_votes();
         let bytes = encode_clock(&mut self.outgoing.bytes, partition, clock);
         self.outgoing.puts.push(WalPut { seq, group: None, tally: Tally::one(bytes, 0) });
         let what = Written::Clock(clock.clone());
@@ -725,9 +861,9 @@ impl Table for Store {
         let known = self.index.find(entry.token).iter().find(|known| known.place == place).copied();
         let Some(known) = known else { return (None, Seq(0)) };
         let (token, mark) = (entry.token, known.fingerprint());
-        if let Some(known) = self.in_memory(place) {
-            let (bucket, bytes) = known.name();
-            let (lookup, seq) = known.lookup();
+        if let Some(record) = self.in_memory(known) {
+            let ((bucket, bytes), (found, seq)) = (record.name(), record.lookup());
+            let lookup = self.resolve(known, found);
             return (Some((Key { token, bucket, bytes, mark }, lookup)), seq);
         }
         // The key is stored in the record, so only its token is known until the record is read.
@@ -735,7 +871,7 @@ impl Table for Store {
         if known.is_corrupt() {
             return (Some((key, Lookup::Unknown)), Seq(0));
         }
-        self.request(entry.token, place, 0);
+        self.load(known);
         (Some((key, Lookup::Cold)), Seq(0))
     }
 
@@ -780,7 +916,9 @@ impl Table for Store {
     }
 
     fn move_hand(&mut self, tokens: (Token, Token), buckets: &[BucketId]) -> HandMove {
-        self.index.move_hand(tokens, buckets)
+        let moved = self.index.move_hand(tokens, buckets);
+        let cold = moved.cold.map(|(entry, bytes)| (entry, bytes + self.value_bytes(&entry)));
+        HandMove { cold, ..moved }
     }
 }
 
@@ -789,6 +927,7 @@ impl InMemory<'_> {
     fn is_of(&self, key: &Key) -> bool {
         match self {
             Self::Pending(other, ..) => *other == key,
+            Self::Vote(..) => key.bucket == ACCEPTOR_BUCKET,
             Self::Stored(header, bytes, at) => {
                 header.bucket == key.bucket && bytes[*at..][key_range(header)] == key.bytes
             }
@@ -799,6 +938,7 @@ impl InMemory<'_> {
     fn name(&self) -> (BucketId, Bytes) {
         match self {
             Self::Pending(key, ..) => (key.bucket, key.bytes.clone()),
+            Self::Vote(..) => (ACCEPTOR_BUCKET, Bytes::new()),
             Self::Stored(header, bytes, at) => {
                 // Copy: a slice would pin the whole value in memory for as long as the key is held.
                 (header.bucket, Bytes::copy_from_slice(&bytes[*at..][key_range(header)]))
@@ -810,6 +950,7 @@ impl InMemory<'_> {
     fn lookup(&self) -> (Lookup, Seq) {
         let (object, seq) = match self {
             Self::Pending(_, object, seq) => ((*object).clone(), *seq),
+            Self::Vote(vote, seq) => (vote.record().object, *seq),
             Self::Stored(header, bytes, at) => {
                 let object = decode_object(header, bytes, *at);
                 (object.expect("it was written, or was proved"), Seq(0))

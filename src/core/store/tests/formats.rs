@@ -98,7 +98,7 @@ fn a_record_of_an_unknown_kind_with_a_valid_checksum_is_a_newer_format_and_stays
         });
         let before = disk.bytes(file).to_vec();
         let refused = Node::start(config(1, SEGMENT_BYTES), disk, 2);
-        assert_eq!(refused.fatal, Some(WalError::NewerFormat { file, found: 5, known: 4 }));
+        assert_eq!(refused.fatal, Some(WalError::NewerFormat { file, found: 6, known: 5 }));
         assert_eq!(refused.disk.bytes(file), before);
     }
 }

@@ -11,6 +11,7 @@ mod model;
 mod node;
 mod reads;
 mod requests;
+mod sharing;
 mod sidecars;
 mod throttle;
 mod wal_every_offset;

@@ -5,17 +5,18 @@
 //! nothing new before their layout is durable, so a WAL never holds anything newer than its
 //! MANIFEST says.
 //!
-//! Slot 15 announces format 3, and slot 13 format 4. Slot 12 announces feature level 4, at which
-//! clocks and contexts may hold retired actors; earlier releases refuse a WAL that has such a
-//! record.
+//! Slot 15 announces format 3, slot 13 format 4, and slot 11 format 5. Slot 12 announces feature
+//! level 4, at which clocks and contexts may hold retired actors; earlier releases refuse a WAL
+//! that has such a record.
 
 use super::Wal;
 use super::queue::Put;
-use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4};
+use crate::cluster::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4, SLOT_LOG_FORMAT_5};
 use crate::store::format::segment::FORMAT;
 
 /// Each control slot that announces a format, with that format.
-const STEPS: [(u8, u16); 2] = [(SLOT_LOG_FORMAT, 3), (SLOT_LOG_FORMAT_4, 4)];
+const STEPS: [(u8, u16); 3] =
+    [(SLOT_LOG_FORMAT, 3), (SLOT_LOG_FORMAT_4, 4), (SLOT_LOG_FORMAT_5, 5)];
 
 /// The format of MANIFEST, and the control records that wait for a newer one.
 #[derive(Debug)]

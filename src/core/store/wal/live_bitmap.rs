@@ -5,7 +5,7 @@
 //! The newest LSN per partition is tracked here too, so dead records need to be read only while
 //! their request ids are within the deduplication window.
 //!
-//! Invariant: a shard frees every record that its index stops pointing to.
+//! Invariant: a shard frees every record that its index stops pointing to, except Votes records.
 
 use std::collections::BTreeMap;
 
@@ -121,7 +121,7 @@ impl LiveBitmap {
             Kind::Write | Kind::Forget | Kind::ClockAdopt => {
                 self.newest.raise(header.partition, header.lsn);
             }
-            Kind::Control | Kind::Stamp => {}
+            Kind::Control | Kind::Stamp | Kind::Votes | Kind::Value => {}
         }
         let (word, bit) = unit(offset);
         self.left[word] |= bit;

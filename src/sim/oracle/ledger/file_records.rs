@@ -9,6 +9,7 @@ use peerage_core::shard::{Record, hinted};
 use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
 
 use super::Event;
+use super::values::{FileValues, Payloads};
 
 /// A record may end in this many zeros, so parse this far past the last non-zero byte.
 const ZEROS_MAX: usize = 1_024;
@@ -25,6 +26,7 @@ pub(super) struct SegmentFile {
     pub(super) segment: InspectedSegment,
     /// In file order.
     pub(super) records: Vec<Inspected>,
+    pub(super) values: FileValues,
     /// End offset of the last complete commit group.
     pub(super) end: u64,
     /// High-water mark of all writes to the file.
@@ -38,7 +40,14 @@ impl SegmentFile {
     pub(super) fn new(segment: InspectedSegment, stable: &[u8]) -> Self {
         let (records, end) = (Vec::new(), InspectedSegment::header_bytes());
         let written = (stable.len() - zeros_behind(stable).saturating_sub(ZEROS_MAX)) as u64;
-        Self { segment, records, end, written, ends_in_a_hole: false }
+        Self {
+            segment,
+            records,
+            end,
+            written,
+            ends_in_a_hole: false,
+            values: FileValues::default(),
+        }
     }
 
     /// Reads the next complete commit groups and returns their events. A group is complete if it
@@ -47,7 +56,7 @@ impl SegmentFile {
     pub(super) fn read_on(
         &mut self,
         stable: &[u8],
-        (clocks, kept): (&mut Clocks, &mut Kept),
+        (clocks, kept, payloads): (&mut Clocks, &mut Kept, &mut Payloads),
         next: Option<u64>,
     ) -> Vec<(Event, bool)> {
         let place = |offset| usize::try_from(offset).expect("a simulated file fits memory");
@@ -62,8 +71,12 @@ impl SegmentFile {
             let is_end = |record: &Inspected| matches!(record.contents, InspectedKind::Commit);
             if !self.segment.is_cold() {
                 // After a power loss, a group may have its commit record but holes before it.
-                let mut next = None;
+                let (mut next, mut last_offset) = (None, None);
                 let torn = found.iter().position(|record| {
+                    // The votes of one record are listed one by one.
+                    if last_offset.replace(record.offset) == Some(record.offset) {
+                        return false;
+                    }
                     let (lsn, group) = next.unwrap_or((record.lsn, record.lsn));
                     let follows = (record.lsn, record.group) == (lsn, group);
                     let after = record.lsn + 1;
@@ -76,6 +89,7 @@ impl SegmentFile {
             found.truncate(found.iter().rposition(is_whole).map_or(0, |last| last + 1));
         }
         self.ends_in_a_hole = begins_group.get(found.len()) == Some(&false);
+        self.values.resolve(&mut found, payloads);
         let mut events = Vec::new();
         for record in found {
             if let InspectedKind::Key(put) = &record.contents {
@@ -103,6 +117,7 @@ impl SegmentFile {
 
     pub(super) fn cut(&mut self, offset: u64) {
         if offset < self.end {
+            self.values.cut(offset);
             self.records.retain(|record| record.offset + record.length <= offset);
             let last = self.records.last();
             self.end = last.map_or_else(InspectedSegment::header_bytes, |record| {

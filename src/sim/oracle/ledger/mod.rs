@@ -7,6 +7,7 @@
 //! destroy.
 
 mod file_records;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,7 +25,7 @@ use peerage_core::shard::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, Record, TOKEN_TOMBSTONE_BUCKET, hinted,
 };
 use peerage_core::store::FileName;
-use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment};
+use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment, VALUE_BUCKET};
 
 /// An event: dots are minted per partition.
 pub(crate) type Event = (PartitionId, Dot);
@@ -33,6 +34,7 @@ pub(crate) type Event = (PartitionId, Dot);
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     segment_files: BTreeMap<(Place, FileName), SegmentFile>,
+    payloads: values::Payloads,
     /// Events that a disk has held at any time.
     held: BTreeMap<Place, BTreeSet<Event>>,
     /// Events held by a node's earlier disks, which have since been replaced.
@@ -208,8 +210,11 @@ impl Ledger {
         let next = if is_in_place { Some(u64::MAX) } else { next };
         let clocks = self.clocks.entry(place).or_default();
         let known = segment_file.records.len();
-        let events =
-            segment_file.read_on(stable, (clocks, self.kept.entry(place).or_default()), next);
+        let events = segment_file.read_on(
+            stable,
+            (clocks, self.kept.entry(place).or_default(), &mut self.payloads),
+            next,
+        );
         for found in &segment_file.records[known..] {
             if let InspectedKind::Key(record) = &found.contents
                 && !record.object.ctx.is_empty()
@@ -248,6 +253,8 @@ impl Ledger {
         let segment_file = self.segment_files.get(&(place, file))?;
         let found = segment_file.segment.records(bytes, offset);
         let spares = |found: &Inspected| match &found.contents {
+            // The record that refers to it is in the same write.
+            InspectedKind::Key(record) if record.key.bucket == VALUE_BUCKET => true,
             InspectedKind::Key(record) => {
                 let old = record.object.dots().filter(|dot| !record.dots.contains(dot));
                 let is_alone = !self.others_have_held(place, places, record);
@@ -307,8 +314,10 @@ impl Ledger {
     /// Records corruption of these bytes. The affected records no longer count as copies, and the
     /// node is responsible only for the hints that remain.
     pub(crate) fn note_corruption(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
-        if let Some(segment_file) = self.segment_files.get_mut(&(place, file)) {
-            for found in segment_file.records.extract_if(.., |record| record.touches(bytes)) {
+        let holders = self.holders_of_values(place, file, bytes);
+        for (file, bytes) in holders.into_iter().chain([(file, bytes.clone())]) {
+            let Some(segment_file) = self.segment_files.get_mut(&(place, file)) else { continue };
+            for found in segment_file.records.extract_if(.., |record| record.touches(&bytes)) {
                 if let InspectedKind::Key(record) = found.contents {
                     let lsn = self.corrupted.entry(place).or_default().entry(record.key);
                     lsn.and_modify(|lsn| *lsn = found.lsn.max(*lsn)).or_insert(found.lsn);
@@ -414,6 +423,19 @@ impl Ledger {
         let segment_file = self.segment_files.get(&(place, file))?;
         let records = segment_file.records.iter().take_while(|record| record.offset < bytes.end);
         Some(records.filter(|record| record.touches(&bytes)).collect())
+    }
+
+    /// The records that refer to a Value in `bytes` of a file, and would be lost with it.
+    pub(crate) fn holders_of_values(
+        &self,
+        place: Place,
+        file: FileName,
+        bytes: &Range<u64>,
+    ) -> Vec<(FileName, Range<u64>)> {
+        let Some(hit) = self.segment_files.get(&(place, file)) else { return Vec::new() };
+        let names = &hit.values.names_in(bytes);
+        let files = self.segment_files_of(place);
+        files.flat_map(|(file, it)| it.values.holders(names).map(move |at| (file, at))).collect()
     }
 
     /// Every record on the disk of a node: file, offset, length.

@@ -22,6 +22,7 @@ use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote,
     VoterStatus, payload_bytes,
 };
+use crate::shard::replica::partition::undo;
 use crate::shard::replication::serve::REPLICATED_BYTES_MAX;
 use crate::time::Mono;
 
@@ -185,6 +186,14 @@ impl Follower {
 
     /// Does what can be done, and answers the leader if there is news.
     pub(crate) fn advance(&mut self, env: &mut Env<'_, '_>, acceptor: &mut Acceptor) {
+        let has_work = self.must_answer
+            || self.is_applying()
+            || self.offered.is_some()
+            || self.check.is_some()
+            || self.read.is_some();
+        if !has_work && matches!(env.owned().undo.state, undo::State::Whole) {
+            return;
+        }
         let newest = env.owned().newest();
         self.advance_entries(env, acceptor);
         if let Some(latest) = self.latest().filter(|it| it.phase != Phase::Establishing) {
@@ -201,7 +210,12 @@ impl Follower {
     }
 
     fn advance_entries(&mut self, env: &mut Env<'_, '_>, acceptor: &mut Acceptor) {
-        self.apply(env);
+        if self.is_applying() {
+            self.apply(env);
+        }
+        if self.offered.is_none() && self.check.is_none() {
+            return;
+        }
         let must_accept = self.latest().is_some_and(|latest| latest.must_accept);
         let is_voter = acceptor.status(env) == VoterStatus::Voter;
         if is_voter {

@@ -4,6 +4,9 @@
 //! idle log would keep a copy of its last write in memory and on disk. If its fate is unknown, a
 //! ballot is requested that decides it. Otherwise it could be decided by the partition's next
 //! write, and bring back long afterwards what clients have read as absent.
+//!
+//! A tiny entry that is applied drops its values only in memory, because a record would cost more
+//! than it frees. A restart finds the vote again, and sees from the clock that it is applied.
 
 use std::sync::Arc;
 
@@ -20,11 +23,13 @@ use crate::time::Mono;
 /// A larger entry drops its values as soon as it is applied. A smaller one waits, because the next
 /// entry usually replaces it and saves the write.
 const SMALL_ENTRY_BYTES: usize = 16 * 1024;
+/// The values of an applied entry up to this size stay on disk until the next vote.
+const TINY_ENTRY_BYTES: usize = 512;
 
 /// The state of the last vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LastVote {
-    /// There is none, or it holds no values.
+    /// There is none, or it needs no attention.
     #[default]
     Settled,
     /// It is applied or still expected to be, and is looked at again at this time.
@@ -46,9 +51,18 @@ pub(crate) fn settle(
     let is_known = env.owned().may(Duty::Vote)
         && !follower.is_applying()
         && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));
+    let may_stay =
+        is_known && vote.1.bytes() <= TINY_ENTRY_BYTES && env.has_applied(vote.1.head.last);
     let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_ENTRY_BYTES;
     if is_known && (env.now() >= due || is_large()) {
-        acceptor.drop_values(env);
+        acceptor.drop_values();
+        if !may_stay {
+            acceptor.store(env);
+            env.cx.table.allow_delay();
+        }
+        LastVote::Settled
+    } else if may_stay && follower.recent.bytes() > 0 {
+        // The log runs again when those results expire, so it needs no timer for this.
         LastVote::Settled
     } else if env.now() < due {
         LastVote::Recent(due)

@@ -8,6 +8,7 @@ pub(super) mod acceptor;
 pub(super) mod election;
 pub(super) mod follower;
 pub(super) mod last_vote;
+pub(super) mod stored;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

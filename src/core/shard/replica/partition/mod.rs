@@ -21,6 +21,7 @@ mod retry_markers;
 pub(crate) mod schedule;
 pub(crate) mod stability;
 pub(crate) mod stream;
+mod successor;
 #[cfg(test)]
 mod tests;
 pub(crate) mod undo;

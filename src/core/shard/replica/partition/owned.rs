@@ -15,7 +15,9 @@ use crate::causality::{Actor, Dot, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Seq};
-use crate::shard::replica::{Batch, Duty, Group, Partition, Record, Records, Table, WriteIdentity};
+use crate::shard::replica::{
+    Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
+};
 
 /// Every partition that this shard owns.
 #[derive(Debug, Default)]
@@ -74,8 +76,9 @@ impl Partitions {
     }
 
     /// A partition that is owned here.
+    #[inline]
     pub(crate) fn owned(&self, id: PartitionId) -> Option<&Partition> {
-        if self.belongs_here(id) { self.by_index.get(self.index(id))?.as_ref() } else { None }
+        self.by_index.get(self.index(id))?.as_ref().filter(|owned| owned.id() == id)
     }
 
     /// A partition that is owned here, if its status allows a duty.
@@ -95,9 +98,10 @@ impl Partitions {
     }
 
     /// A partition that is owned here.
+    #[inline]
     pub(crate) fn owned_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         let index = self.index(id);
-        if self.belongs_here(id) { self.by_index.get_mut(index)?.as_mut() } else { None }
+        self.by_index.get_mut(index)?.as_mut().filter(|owned| owned.id() == id)
     }
 
     /// Takes over a partition.
@@ -132,17 +136,47 @@ impl Partitions {
     pub(crate) fn store(
         &mut self,
         table: &mut dyn Table,
-        mut records: Records,
+        records: Records,
         group: Option<Group>,
     ) -> Seq {
         assert!(!records.is_empty(), "a batch has at least one record");
+        self.store_by(table, records, |table, records| table.put(Batch { records, group }))
+    }
+
+    /// Puts the state of an acceptor, with any records of its partition.
+    pub(crate) fn store_vote(
+        &mut self,
+        table: &mut dyn Table,
+        vote: StoredVote<'_>,
+        records: Records,
+    ) {
+        self.unclaimed.remove(&vote.token);
+        if records.is_empty() {
+            let seq = table.put_vote(vote, records);
+            (self.newest, self.has_changed) = (seq, true);
+            self.owned_mut(vote.partition).expect("only a replica votes").on_put(seq);
+        } else {
+            self.store_by(table, records, |table, records| table.put_vote(vote, records));
+        }
+    }
+
+    fn store_by(
+        &mut self,
+        table: &mut dyn Table,
+        mut records: Records,
+        put: impl FnOnce(&mut dyn Table, Records) -> Seq,
+    ) -> Seq {
         let mut ids = mem::take(&mut self.ids);
-        ids.extend(records.iter().map(|record| record.partition));
-        let logs = records.iter().filter(|record| record.key.bucket == BATCH_LOG_BUCKET);
-        let is_held = |record: &Record| !record.object.entries.is_empty();
-        self.batch_logs.extend(logs.map(|record| (record.key.clone(), is_held(record))));
+        let mut deleted = SmallVec::<[Token; 2]>::new();
         self.chunked.track(&records);
         for record in &mut records {
+            ids.push(record.partition);
+            if record.key.bucket == BATCH_LOG_BUCKET {
+                self.batch_logs.push((record.key.clone(), !record.object.entries.is_empty()));
+            }
+            if record.object.is_void() {
+                deleted.push(record.key.token);
+            }
             self.expiring.track(record);
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
@@ -159,10 +193,8 @@ impl Partitions {
                 record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_forwarded());
         }
         self.has_changed = true;
-        let deleted = records.iter().filter(|record| record.object.is_void());
-        let deleted: SmallVec<[Token; 2]> = deleted.map(|record| record.key.token).collect();
         let copy = self.stream.wants_records.then(|| records.clone());
-        let seq = table.put(Batch { records, group });
+        let seq = put(table, records);
         self.newest = seq;
         for token in deleted {
             self.expiring.on_deleted(table, token);

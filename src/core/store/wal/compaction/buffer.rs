@@ -86,7 +86,8 @@ impl CopyBuffer {
         // A single integer key compares without branches, and records from a cold segment are
         // already sorted.
         self.records.sort_by_key(|kept| {
-            let head = u32::from(kept.kind.is_of_key()) << u16::BITS | u32::from(kept.partition.0);
+            let is_of_key = kept.kind.is_of_key() || kept.kind == Kind::Value;
+            let head = u32::from(is_of_key) << u16::BITS | u32::from(kept.partition.0);
             u128::from(head) << u64::BITS | u128::from(kept.token.0)
         });
     }

@@ -36,12 +36,15 @@ use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::planted::{Bug, planted};
-use crate::shard::{Seq, ShardId};
+use crate::shard::{ACCEPTOR_BUCKET, Seq, ShardId, StoredVote, TOKEN_TOMBSTONE_BUCKET};
 use crate::store::disk::{DiskDone, DiskError, DiskOp, FileName};
 use crate::store::format::codec::{to_u64, to_usize};
 use crate::store::format::location::Location;
-use crate::store::format::record::{Clocks, HEADER_BYTES, Header, Kind, encode_clock, verify};
+use crate::store::format::record::{
+    Clocks, HEADER_BYTES, Header, Kind, encode_clock, encode_write, verify,
+};
 use crate::store::format::segment::SEGMENT_HEADER_BYTES;
+use crate::store::format::votes::decode_votes;
 use crate::store::messages::{Ask, Event, Liveness, NewSegment, Placed, WalError, WalNotification};
 use crate::store::table::tail_cache::tail_bytes;
 use crate::time::Now;
@@ -240,8 +243,14 @@ impl Wal {
         let done = asked.is_empty();
         for (candidate, liveness) in answered.into_iter().zip(records) {
             let Candidate { header, place, bytes, stamp, .. } = candidate;
+            if header.kind == Kind::Votes {
+                if *liveness == Liveness::Live {
+                    compaction.keep_vote(&header, place, &bytes);
+                }
+                continue;
+            }
             let stays = match (header.kind, liveness) {
-                (Kind::Write, Liveness::Live) => true,
+                (Kind::Write | Kind::Value, Liveness::Live) => true,
                 (Kind::Forget, Liveness::Unknown) => self.may_matter(&compaction.victims, &header),
                 (_, Liveness::Live | Liveness::Replaced | Liveness::Unknown) => false,
             };
@@ -314,9 +323,12 @@ impl Wal {
 
     /// Whether a tombstone may still hide an older record of its key in another segment.
     fn may_matter(&self, victims: &[u32], forget: &Header) -> bool {
+        // The filters leave out the keys of Votes records.
+        let may_hide_vote = [ACCEPTOR_BUCKET, TOKEN_TOMBSTONE_BUCKET].contains(&forget.bucket);
         let may_hold = |held: &SegmentInfo| {
             let filter = self.segments.filters.get(&held.number()).filter(|_| !held.damaged);
-            filter.is_none_or(|filter| filter.may_hold(forget.token))
+            may_hide_vote && !held.segment.cold
+                || filter.is_none_or(|filter| filter.may_hold(forget.token))
         };
         self.segments
             .files
@@ -352,7 +364,7 @@ impl Wal {
             let place = Location::new(held.number(), offset, header.length.into());
             let record = &rest[..header.bytes()];
             let is_left = remains.map(|remains| remains.has(offset));
-            if header.kind == Kind::Write && is_left == Some(true) {
+            if matches!(header.kind, Kind::Write | Kind::Value) && is_left == Some(true) {
                 compaction.keep.copy(&header, place, record);
             } else {
                 let record = bytes.slice_ref(record);
@@ -376,9 +388,20 @@ impl Wal {
         place: Location,
         asked: &mut BTreeMap<usize, Vec<Candidate>>,
     ) -> Option<()> {
+        let mut ask = |candidate: Candidate| {
+            let shard = usize::from(candidate.header.partition.0 % self.config.shards);
+            asked.entry(shard).or_default().push(candidate);
+        };
         match header.kind {
+            Kind::Value => ask(Candidate { header, place, bytes, mark: None, stamp: None }),
+            Kind::Votes => {
+                for StoredVote { partition, token, state } in decode_votes(&header, &bytes)? {
+                    let header = Header { token, partition, ..header };
+                    let (place, bytes) = (place.shared(), bytes.slice_ref(state));
+                    ask(Candidate { header, place, bytes, mark: None, stamp: None });
+                }
+            }
             Kind::Write | Kind::Forget => {
-                let shard = usize::from(header.partition.0 % self.config.shards);
                 let (key, stamp) = decode_stamped(&header, &bytes)?;
                 let stamp = stamp.and_then(|stamp| self.stamped(&header, stamp)).map(Box::new);
                 if header.kind == Kind::Write
@@ -393,8 +416,7 @@ impl Wal {
                 let mark = (header.kind == Kind::Forget).then(|| fingerprint_of(key));
                 let stamped_lsn = stamp.is_some().then_some(header.lsn);
                 compaction.stamped_lsn = compaction.stamped_lsn.max(stamped_lsn);
-                let candidate = Candidate { header, place, bytes, mark, stamp };
-                asked.entry(shard).or_default().push(candidate);
+                ask(Candidate { header, place, bytes, mark, stamp });
             }
             Kind::ClockAdopt => {
                 // A compaction's newest snapshot covers all older ones. A snapshot appended since
@@ -641,6 +663,15 @@ impl Compaction {
             clocks_lsn: None,
             written: None,
         }
+    }
+
+    /// Copies one vote of a Votes record as a Write.
+    fn keep_vote(&mut self, header: &Header, from: Location, state: &[u8]) {
+        let Header { partition, token, lsn, .. } = *header;
+        let mut bytes = BytesMut::new();
+        encode_write(&mut bytes, &StoredVote { partition, token, state }.record());
+        let header = Header::decode(&bytes).expect("the store wrote this header");
+        self.keep.copy(&Header { lsn, ..header }, from, &bytes);
     }
 
     /// Drops a dead record, preserving its effect on the partition clock and its request id.

@@ -171,7 +171,10 @@ impl Output {
             match kept.kind {
                 Kind::ClockAdopt => self.clocks.push((kept.partition, kept.lsn, to)),
                 Kind::Control => self.control_moves.push(moved),
-                Kind::Write => self.moves.entry(kept.partition.0 % shards).or_default().push(moved),
+                Kind::Write | Kind::Value => {
+                    self.moves.entry(kept.partition.0 % shards).or_default().push(moved);
+                }
+                Kind::Votes => unreachable!("live votes are copied as Writes"),
                 // No index points to a tombstone, so a shard would report its copy as dead.
                 Kind::Forget | Kind::Stamp | Kind::Commit | Kind::Noop => {}
             }

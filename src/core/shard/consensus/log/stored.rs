@@ -1,0 +1,324 @@
+//! The encodings of an acceptor's record.
+//!
+//! The first entry of the record holds the [`State`]. Below feature level 5 it is in postcard
+//! encoding. From then on it has the same fields in the same order, with three differences:
+//!
+//! - Tokens, actors, timestamps and request fingerprints are u64, because varints of that size are
+//!   slow.
+//! - Each ballot after the promise is optional, and absent if it equals the promise.
+//! - Each payload is optional. A large one is absent, and is the next entry of the record instead,
+//!   with its key's token in place of a request id. The store can then share it with the record
+//!   that applies the vote (`store/table/values.rs`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::causality::{Actor, Dot, Entry, Object};
+use crate::hash::{Key, Token};
+use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::shard::protocol::consensus::{Ballot, EntryId, Head, LogEntry, Vote, Window};
+use crate::shard::protocol::{ReplicaItem, encode};
+use crate::shard::replica::StoredVote;
+use crate::shard::view::ShardView;
+use crate::time::Hlc;
+
+/// The dot of the entry that holds the state below feature level 5.
+const POSTCARD_DOT: Dot = Dot { actor: Actor(0), seq: 1 };
+/// No shorter payload is shared, even if pages are tiny.
+const VALUE_BYTES_LEAST: usize = 8;
+/// Room for the state with one small write, in bytes.
+const STATE_BYTES_LIKELY: usize = 640;
+
+/// What an acceptor must remember across a restart.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) promised: Ballot,
+    pub(crate) vote: Option<Vote>,
+    pub(crate) is_lost: bool,
+}
+
+struct Writer {
+    bytes: Vec<u8>,
+    values: Vec<Entry>,
+    value_bytes_min: usize,
+    promised: Ballot,
+}
+
+struct Reader<'a> {
+    bytes: &'a [u8],
+    values: &'a [Entry],
+    promised: Ballot,
+}
+
+impl State {
+    /// Decodes the object of a record of any feature level.
+    pub(crate) fn decode(object: &Object) -> Option<Self> {
+        let (first, values) = object.entries.split_first()?;
+        if first.dot != StoredVote::DOT {
+            return postcard::from_bytes(&first.payload).ok();
+        }
+        let (promised, bytes) = postcard::take_from_bytes(&first.payload).ok()?;
+        let mut reader = Reader { bytes, values, promised };
+        let has_vote = reader.take()?;
+        let vote =
+            if has_vote { Some((reader.ballot()?, Arc::new(reader.log_entry()?))) } else { None };
+        Some(Self { promised, vote, is_lost: reader.take()? })
+    }
+
+    /// The object of its record below feature level 5.
+    pub(super) fn to_postcard(&self) -> Object {
+        let bytes = STATE_BYTES_LIKELY + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
+        let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
+            .expect("a record can be encoded into memory");
+        let entries = vec![Entry::register(POSTCARD_DOT, Hlc(0), payload.into())];
+        Object { entries, ..Object::default() }
+    }
+
+    /// Its bytes, and the further entries for payloads of at least `value_bytes_min`.
+    pub(super) fn encode(&self, value_bytes_min: usize) -> (Vec<u8>, Vec<Entry>) {
+        let (bytes, values) = (Vec::with_capacity(STATE_BYTES_LIKELY), Vec::new());
+        let mut writer = Writer { bytes, values, value_bytes_min, promised: self.promised };
+        writer.whole_ballot(&self.promised);
+        writer.flag(self.vote.is_some());
+        if let Some((ballot, entry)) = &self.vote {
+            writer.ballot(ballot);
+            writer.log_entry(entry);
+        }
+        writer.flag(self.is_lost);
+        (writer.bytes, writer.values)
+    }
+}
+
+/// The length from which the store shares payloads: that of a page. `None` below feature level 5.
+pub(crate) fn value_bytes_min(view: &ShardView, page_bytes: Option<usize>) -> Option<usize> {
+    view.has_level_5().then(|| page_bytes.unwrap_or(COLLECTION_PAGE_BYTES).max(VALUE_BYTES_LEAST))
+}
+
+impl Writer {
+    fn log_entry(&mut self, LogEntry { head, items, adds }: &LogEntry) {
+        let Head { id, parent, before, last, window } = head;
+        self.id(id);
+        self.flag(parent.is_some());
+        if let Some(parent) = parent {
+            self.id(parent);
+        }
+        self.dot(*before);
+        self.dot(*last);
+        self.varint(window.oldest);
+        self.varint(window.next);
+        self.u64(window.forgotten_ms);
+        self.u64(window.newest_ms);
+        self.count(items.len());
+        for item in items {
+            self.item(item);
+        }
+        self.flag(*adds);
+    }
+
+    fn item(&mut self, ReplicaItem { key, object, dots, stamp }: &ReplicaItem) {
+        self.u64(key.token.0);
+        self.varint(key.bucket.0.into());
+        self.slice(&key.bytes);
+        self.count(object.entries.len());
+        for entry in &object.entries {
+            // An item without dots is never applied.
+            self.sibling(entry, (!dots.is_empty()).then_some(key.token));
+        }
+        self.count(object.ctx.len());
+        for (actor, seq) in object.ctx.iter() {
+            self.dot(Dot { actor, seq });
+        }
+        self.count(dots.len());
+        for &dot in dots {
+            self.dot(dot);
+        }
+        self.flag(stamp.is_some());
+        if let Some(stamp) = stamp {
+            self.bytes.extend_from_slice(&encode(stamp));
+        }
+    }
+
+    fn sibling(&mut self, entry: &Entry, token: Option<Token>) {
+        let Entry { dot, hlc, expiry_ms, rid, tag, path, payload } = entry;
+        self.dot(*dot);
+        self.u64(hlc.0);
+        self.varint(*expiry_ms);
+        self.u64(*rid);
+        self.bytes.push(*tag);
+        self.slice(path);
+        let shared = token.filter(|_| payload.len() >= self.value_bytes_min && !entry.is_part());
+        self.flag(shared.is_none());
+        let Some(token) = shared else { return self.slice(payload) };
+        let seq = StoredVote::DOT.seq + 1 + self.values.len() as u64;
+        let value = Entry::register(Dot { seq, ..StoredVote::DOT }, *hlc, payload.clone());
+        self.values.push(Entry { rid: token.0, ..value });
+    }
+
+    #[inline]
+    fn id(&mut self, id: &EntryId) {
+        self.ballot(&id.ballot);
+        self.varint(id.index);
+    }
+
+    #[inline]
+    fn ballot(&mut self, ballot: &Ballot) {
+        let differs = *ballot != self.promised;
+        self.flag(differs);
+        if differs {
+            self.whole_ballot(ballot);
+        }
+    }
+
+    fn whole_ballot(&mut self, ballot: &Ballot) {
+        self.varint(ballot.epoch);
+        self.varint(ballot.round);
+        self.bytes.extend_from_slice(&ballot.node.0);
+        self.varint(ballot.incarnation.into());
+    }
+
+    #[inline]
+    fn dot(&mut self, dot: Dot) {
+        self.u64(dot.actor.0);
+        self.varint(dot.seq);
+    }
+
+    #[inline]
+    fn slice(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        if !bytes.is_empty() {
+            self.bytes.extend_from_slice(bytes);
+        }
+    }
+
+    #[inline]
+    fn count(&mut self, count: usize) {
+        self.varint(count as u64);
+    }
+
+    #[inline]
+    fn varint(&mut self, number: u64) {
+        match u8::try_from(number) {
+            Ok(byte @ ..0x80) => self.bytes.push(byte),
+            Ok(_) | Err(_) => crate::encoding::put_varint(&mut self.bytes, number),
+        }
+    }
+
+    #[inline]
+    fn u64(&mut self, number: u64) {
+        self.bytes.extend_from_slice(&number.to_le_bytes());
+    }
+
+    #[inline]
+    fn flag(&mut self, is_set: bool) {
+        self.bytes.push(is_set.into());
+    }
+}
+
+impl Reader<'_> {
+    fn log_entry(&mut self) -> Option<LogEntry> {
+        let id = self.id()?;
+        let parent = if self.take()? { Some(self.id()?) } else { None };
+        let (before, last) = (self.dot()?, self.dot()?);
+        let (oldest, next) = self.take()?;
+        let window = Window { oldest, next, forgotten_ms: self.u64()?, newest_ms: self.u64()? };
+        let head = Head { id, parent, before, last, window };
+        Some(LogEntry { head, items: self.list(Self::item)?, adds: self.take()? })
+    }
+
+    fn item(&mut self) -> Option<ReplicaItem> {
+        let key = Key::at(Token(self.u64()?), self.take()?, self.take()?);
+        let entries = self.list(Self::sibling)?;
+        let object = Object { entries, ctx: self.list(Self::dot)?.into_iter().collect() };
+        Some(ReplicaItem { key, object, dots: self.list(Self::dot)?, stamp: self.take()? })
+    }
+
+    fn sibling(&mut self) -> Option<Entry> {
+        let (dot, hlc, expiry_ms, rid) = (self.dot()?, Hlc(self.u64()?), self.take()?, self.u64()?);
+        let (tag, path, payload): (u8, Bytes, Option<Bytes>) = self.take()?;
+        let payload = payload.or_else(|| Some(self.values.split_off_first()?.payload.clone()))?;
+        Some(Entry { dot, hlc, expiry_ms, rid, tag, path, payload })
+    }
+
+    fn id(&mut self) -> Option<EntryId> {
+        Some(EntryId { ballot: self.ballot()?, index: self.take()? })
+    }
+
+    fn ballot(&mut self) -> Option<Ballot> {
+        Some(self.take::<Option<Ballot>>()?.unwrap_or(self.promised))
+    }
+
+    fn dot(&mut self) -> Option<Dot> {
+        Some(Dot { actor: Actor(self.u64()?), seq: self.take()? })
+    }
+
+    fn list<T>(&mut self, read: fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        (0..self.take::<u64>()?).map(|_| read(self)).collect()
+    }
+
+    fn u64(&mut self) -> Option<u64> {
+        self.take().map(u64::from_le_bytes)
+    }
+
+    fn take<T: DeserializeOwned>(&mut self) -> Option<T> {
+        let (value, rest) = postcard::take_from_bytes(self.bytes).ok()?;
+        self.bytes = rest;
+        Some(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::RequestId;
+    use crate::causality::NodeId;
+    use crate::shard::protocol::Stamp;
+
+    fn state_with_a_vote() -> State {
+        let ballot =
+            |round| Ballot { epoch: 300, round, node: NodeId([200; 16]), incarnation: 999 };
+        let dot = |seq| Dot { actor: Actor::of_log(77), seq };
+        let sibling = |seq, payload: &'static str| Entry {
+            expiry_ms: 1 << 40,
+            rid: u64::MAX - seq,
+            tag: 3,
+            path: "path".into(),
+            ..Entry::register(dot(seq), Hlc(seq << 50), payload.into())
+        };
+        let entries = vec![sibling(127, "a long one"), sibling(128, ""), sibling(129, "another")];
+        let object = Object { entries, ctx: [dot(129)].into_iter().collect() };
+        let (id, existed, owed) = (RequestId(5), true, false);
+        let stamp = Some(Stamp { id, at_ms: 6, dot: dot(129), print: 7, existed, owed });
+        let item = ReplicaItem { key: Key::plain("key"), object, dots: vec![dot(129)], stamp };
+        let head = Head {
+            id: EntryId { ballot: ballot(9), index: 500 },
+            parent: Some(EntryId { ballot: ballot(8), index: 499 }),
+            before: dot(128),
+            last: dot(129),
+            window: Window { oldest: 1, next: 200, forgotten_ms: 3, newest_ms: 4 },
+        };
+        let items = vec![item.clone(), ReplicaItem { dots: Vec::new(), stamp: None, ..item }];
+        let vote = Some((ballot(9), Arc::new(LogEntry { head, items, adds: true })));
+        State { promised: ballot(9), vote, is_lost: true }
+    }
+
+    #[test]
+    fn a_state_survives_both_encodings_and_no_part_of_one_passes_for_it() {
+        let decode = |bytes: &[u8], values: &[Entry]| {
+            let first = Entry::register(StoredVote::DOT, Hlc(0), bytes.to_vec().into());
+            State::decode(&Object { entries: [&[first], values].concat(), ..Object::default() })
+        };
+        for (state, bytes_min, separated) in
+            [(State::default(), 1, 0), (state_with_a_vote(), 99, 0), (state_with_a_vote(), 5, 2)]
+        {
+            assert_eq!(State::decode(&state.to_postcard()).as_ref(), Some(&state));
+            let (bytes, values) = state.encode(bytes_min);
+            assert_eq!(values.len(), separated);
+            assert_eq!(decode(&bytes, &values), Some(state));
+            assert!((0..bytes.len()).all(|end| decode(&bytes[..end], &values).is_none()));
+            assert!((0..separated).all(|end| decode(&bytes, &values[..end]).is_none()));
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The short path for the usual write of the consensus log, which needs no merge.
+//!
+//! If a write is the next event of the log, has seen all that this replica holds of its key, and
+//! has seen nothing that this replica lacks, then the merge is that write with an empty context.
+
+use super::{Partition, State};
+use crate::api::Cause;
+use crate::causality::{ActorExt, Dot, Dots, Object, VersionVector};
+use crate::shard::protocol::ReplicaItem;
+use crate::shard::replica::Record;
+
+impl Partition {
+    /// Does what [`Partition::absorb`] would do for such a write. `None` if the item is not one.
+    pub(crate) fn absorb_successor(
+        &mut self,
+        stored: &Object,
+        ReplicaItem { key, object, dots, stamp }: &ReplicaItem,
+    ) -> Option<Box<Record>> {
+        let &[dot] = dots.as_slice() else { return None };
+        let is_known = |it: Dot| it.seq <= self.clock.base_of(it.actor);
+        let mut seen = object.ctx.iter().map(|(actor, seq)| Dot { actor, seq });
+        let is_successor = self.state == State::Ready
+            && self.comparison.is_none()
+            && self.revived.is_empty()
+            && stamp.is_none()
+            && stored.ctx.is_empty()
+            && dot.actor.is_log()
+            && self.clock.base_of(dot.actor).checked_add(1) == Some(dot.seq)
+            && object.entries.iter().all(|it| it.dot == dot && it.origin().is_none())
+            && seen.all(|it| it == dot || !it.is_retry_marker() && is_known(it))
+            && stored.dots().all(|old| object.ctx.covers(old) && is_known(old));
+        if !is_successor {
+            return None;
+        }
+        self.dropped.note(key, &stored.entries, &object.entries);
+        self.clock.add(dot);
+        let mut removed = Dots::new();
+        stored.dots().for_each(|old| removed.push(old));
+        Some(Box::new(Record {
+            key: key.clone(),
+            partition: self.id,
+            object: Object { entries: object.entries.clone(), ctx: VersionVector::new() },
+            dots: Dots::from_buf([dot]),
+            removed,
+            stamp: None,
+            cause: Cause::Write,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::Xoshiro256PlusPlus;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+    use crate::causality::{Actor, Entry, NodeTag, PartitionClock};
+    use crate::hash::Key;
+    use crate::time::Hlc;
+
+    #[test]
+    fn the_short_path_gives_the_record_and_the_clock_of_a_merge() {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
+        let actors = [Actor::of_log(1), Actor::new(NodeTag(1), 1)];
+        let mut draw = |share: f64| -> Vec<Dot> {
+            let dots = actors.map(|actor| Dot { actor, seq: rng.random_range(1..4) });
+            dots.into_iter().filter(|_| rng.random_bool(share)).collect()
+        };
+        let object = |dots: &[Dot], ctx: Vec<Dot>| Object {
+            entries: dots.iter().map(|&it| Entry::register(it, Hlc(1), "v".into())).collect(),
+            ctx: ctx.into_iter().collect(),
+        };
+        let mut taken = 0;
+        for round in 0..5_000 {
+            let clock = PartitionClock::upto(&draw(0.9).into_iter().collect());
+            let (stored, dots) = (object(&draw(0.4), draw(0.1)), draw(0.5));
+            let values = [dots.clone(), Vec::new(), draw(0.5)][round % 3].clone();
+            let object = object(&values, [draw(0.6), dots.clone(), values.clone()].concat());
+            let item = ReplicaItem { key: Key::plain("key"), object, dots, stamp: None };
+            let actor = Some(Actor::new(NodeTag(2), 1));
+            let [mut short, mut long] = [clock.clone(), clock].map(|clock| Partition {
+                clock,
+                state: State::Ready,
+                actor,
+                ..Partition::default()
+            });
+            if let Some(record) = short.absorb_successor(&stored, &item) {
+                assert_eq!(long.absorb(Some(stored), item, false), Some(*record));
+                taken += 1;
+            }
+            assert_eq!(short.clock, long.clock);
+        }
+        assert!(taken > 30, "{taken}");
+    }
+}
