@@ -152,6 +152,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "planted",
             "marks",
             "redis::pubsub",
+            "redis::sha1_hex",
             "search",
             "turn",
             "store",

@@ -142,15 +142,8 @@ impl<'a> Evaluation<'a> {
             ids.begin_command(job.task.keys());
         }
         let listing = self.snapshot.listing.take();
-        if let Some(reply) = self.results.replay(job)
-            && !planted(Bug::LogResultForgotten)
-        {
-            wake_if_blocked(blocked, (caller.node, &job.task), &reply);
+        if let Some(reply) = self.known_reply(env, (caller.node, job), corrupt, blocked) {
             return Ok(Some(reply));
-        }
-        if self.deletes_nothing(env, job, corrupt) {
-            sometimes!("a delete of an absent key was only a read");
-            return Ok(Some(absent::REPLY));
         }
         let (command, registration) = match &mut job.task {
             Task::RunBefore(_, at_ms) if env.cx.timestamp().unix_ms() >= *at_ms => {
@@ -213,6 +206,27 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// The reply to a request from `node` that need not be evaluated.
+    fn known_reply(
+        &self,
+        env: &Env<'_, '_>,
+        (node, job): (NodeId, &Job),
+        corrupt: &BTreeSet<Key>,
+        blocked: &mut BlockedClients,
+    ) -> Option<Reply> {
+        if let Some(reply) = self.results.replay(job)
+            && !planted(Bug::LogResultForgotten)
+        {
+            wake_if_blocked(blocked, (node, &job.task), &reply);
+            return Some(reply);
+        }
+        if self.deletes_nothing(env, job, corrupt) {
+            sometimes!("a delete of an absent key was only a read");
+            return Some(absent::REPLY);
+        }
+        None
     }
 
     /// Whether a request is a delete that is only a read (`absent.rs`).
