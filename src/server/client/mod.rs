@@ -506,9 +506,19 @@ impl Client {
         let now = facts.now.mono;
         self.pipeline.set_now(now);
         self.join(facts);
+        let mut has_input = true;
         loop {
             self.encode(facts);
-            let stall = self.submit_requests(facts, (throttle, sender), &mut submit);
+            let decodes_first = has_input
+                && !self.incoming.is_empty()
+                && self.pipeline.may_extend_run()
+                && !self.closing
+                && self.bound().is_none();
+            let stall = if decodes_first {
+                None
+            } else {
+                self.submit_requests(facts, (throttle, sender), &mut submit)
+            };
             self.stall = stall.or_else(|| self.bound());
             // A call just refused for lack of memory is answered at once.
             if self.memory == Memory::Gone && self.can_encode() {
@@ -518,7 +528,13 @@ impl Client {
                 break;
             }
             let came_bytes = self.incoming.len();
-            let Some(mut call) = self.codec.decode(now, self.incoming.edit()) else { break };
+            let Some(mut call) = self.codec.decode(now, self.incoming.edit()) else {
+                if !decodes_first {
+                    break;
+                }
+                has_input = false;
+                continue;
+            };
             if self.is_memory_full {
                 Pipeline::refuse_if_many_keys(&mut call, PRESSURE_RETRY_MS);
             }

@@ -81,7 +81,7 @@ struct Entry {
     footprint: Option<Footprint>,
     /// Locks that it still waits for.
     awaited_locks: usize,
-    /// Set if it has had to wait, and may be part of a run.
+    /// Set if it may be part of a run, and has had to wait or is waited for.
     share: Option<Share>,
     /// Whether it was sent as part of a run.
     is_in_run: bool,
@@ -174,6 +174,7 @@ impl Pipeline {
             } else {
                 sometimes!("a pipelined command waited for an earlier one");
                 entry.share = entry.call.share(view);
+                self.share_first(view);
                 entry.queued_bytes = entry.call.requests().iter().map(|it| it.op.bytes()).sum();
             }
         }

@@ -26,8 +26,10 @@ use std::collections::BTreeMap;
 
 use super::locks::Chain;
 use super::{Entry, Pipeline, behind_unknown_write};
+use crate::api::transaction::Impact;
 use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request};
-use crate::limits::RUN_BYTES_MAX;
+use crate::cluster::View;
+use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::transaction::Builder;
@@ -62,6 +64,25 @@ impl ScriptLimit {
 }
 
 impl Pipeline {
+    /// Whether the only request to submit is a write that the next call may join in a run. Calls
+    /// that have already arrived should then be pushed first, which saves a commit.
+    pub fn may_extend_run(&self) -> bool {
+        let first = self.calls.front().and_then(|entry| entry.call.transaction());
+        first.is_some_and(|it| it.impact != Impact::Reads && !it.has_script && it.wait.is_none())
+            && self.runnable == [self.first]
+            && (self.calls.len() == 1 || self.calls.back().is_some_and(|it| it.share.is_some()))
+            && self.calls.len() < RUN_COMMANDS_MAX
+            && self.held_bytes < RUN_BYTES_MAX
+    }
+
+    /// Lets the only call begin a run if it has not been submitted, now that another waits for it.
+    pub(super) fn share_first(&mut self, view: &View) {
+        if self.calls.len() == 1 && self.may_extend_run() {
+            let first = self.entry(self.first);
+            first.share = first.call.share(view);
+        }
+    }
+
     /// The request of the run that begins with a runnable call. `None` if it must run alone.
     pub(super) fn start_run(&mut self, first: u64, scripts_max: u64) -> Option<Box<Request>> {
         let share = self.entry(first).share?;
