@@ -115,6 +115,9 @@ pub(crate) const COLLECTION_PAGE_BYTES: usize = 2 * 1024;
 /// Bytes of decoded pages that a shard keeps for the partitions that it leads. Pages that were not
 /// used lately are dropped. The cache takes at most 1/32 of the shard's memory.
 pub(crate) const PAGE_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes in which a shard keeps the sizes of large convergent collections for `SCARD` and `HLEN`,
+/// and at most 1/32 of its memory. One takes up to 700 KiB, and the last one used always stays.
+pub(crate) const MEMBER_COUNT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of a collection that a read shows whole, where no command can ask for a range of it. A
 /// larger collection must be read in parts.
 pub const WHOLE_COLLECTION_BYTES_MAX: usize = ANSWER_BYTES_MAX / 2;

@@ -95,6 +95,7 @@ impl Worker {
     /// A worker at the start of a process: everything that the store holds is durable.
     pub fn new(mut shard: Shard, mut store: Store) -> Self {
         shard.fit_memory(MemoryBudget(store.budget.max));
+        shard.enable_page_cache(store.cache_max);
         store.budget.shard = shard.memory_use();
         Self {
             shard,

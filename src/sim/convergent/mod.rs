@@ -76,7 +76,7 @@ impl Mergers {
     fn begin(&mut self, io: &mut Io<'_>, index: usize, to: (Subject, Scope), action: Action) {
         let ((subject, scope), now_us) = (to, io.env.now_us);
         let random = &mut self.workload.random;
-        let has_id = !matches!(action, Action::Read | Action::Clear) && random.random_ratio(2, 3);
+        let has_id = !action.is_read() && action != Action::Clear && random.random_ratio(2, 3);
         let id =
             has_id.then(|| RequestId::of_time(UNIX_MS_START + now_us / 1_000, random.random()));
         let history = self.histories.entry(subject).or_insert_with(|| History::new(subject));
@@ -134,7 +134,7 @@ impl ClientFamily for Mergers {
         let Call { action, scope, shown, .. } = history.calls[sent.call].clone();
         let is_done = matches!(fate, Fate::Done(_));
         let random = &mut self.workload.random;
-        if action != Action::Read {
+        if !action.is_read() {
             self.acknowledged += usize::from(is_done);
             // Some writes are repeated although they succeeded, as if the reply had been lost.
             let repeats = fate == Fate::Unknown || is_done && random.random_ratio(1, 8);
@@ -142,7 +142,10 @@ impl ClientFamily for Mergers {
                 return self.send(io, index, Sent { attempt: sent.attempt + 1, ..sent });
             }
         }
-        if scope == Scope::Final {
+        if scope == Scope::Final && is_done && action == Action::Read && !sent.subject.is_counter()
+        {
+            self.begin(io, index, (sent.subject, scope), Action::Count);
+        } else if scope == Scope::Final {
             self.last_reads.pop_if(|_| is_done);
         } else if is_done && !sent.subject.is_counter() {
             let other = self.workload.draw_scope(io.env.options.sites().len());

@@ -4,10 +4,12 @@
 //! - X1: a counter counts no increment twice, every acknowledged one once, and no refused one.
 //!   A reset removes every increment that it must have seen.
 //! - X2: a member or field is there unless a removal may have seen its add, and is gone once a
-//!   removal must have seen it.
+//!   removal must have seen it. A count is the size of some result that these rules allow.
 //!
 //! A call *must see* a write that was acknowledged before it began, if both are at `quorum` or both
 //! at `local` in one site. The final read must see every acknowledged write.
+
+use std::collections::BTreeSet;
 
 use super::workload::{Action, Shown, Subject};
 use crate::resp::replies::Reply;
@@ -42,6 +44,7 @@ pub(super) struct Call {
     pub(super) fate: Fate,
     /// What it returned, if it is a read.
     pub(super) shown: Shown,
+    count: Option<usize>,
 }
 
 /// The calls on one key.
@@ -99,7 +102,14 @@ impl History {
 
     /// Adds a call, and returns its index.
     pub(super) fn begin(&mut self, action: Action, scope: Scope, began_us: u64) -> usize {
-        self.calls.push(Call { action, scope, began_us, fate: Fate::Unknown, shown: Shown::new() });
+        self.calls.push(Call {
+            action,
+            scope,
+            began_us,
+            fate: Fate::Unknown,
+            shown: Shown::new(),
+            count: None,
+        });
         self.calls.len() - 1
     }
 
@@ -122,6 +132,10 @@ impl History {
             Some(reply) if call.action == Action::Read => {
                 let shown = self.subject.shown(index, reply);
                 (Fate::Done(now_us), shown.map(|shown| call.shown = shown).is_some())
+            }
+            Some(reply) if call.action == Action::Count => {
+                call.count = reply.number().and_then(|it| it.try_into().ok());
+                (Fate::Done(now_us), call.count.is_some())
             }
             Some(reply) => {
                 (Fate::Done(now_us), !reply.items().iter().any(|it| matches!(it, Reply::Error(_))))
@@ -155,7 +169,7 @@ impl History {
         }
         let added = self.calls.iter().flat_map(|call| match &call.action {
             Action::Add(names) => &names[..],
-            Action::Read | Action::Remove(_) | Action::Clear => &[],
+            Action::Read | Action::Count | Action::Remove(_) | Action::Clear => &[],
         });
         for read in self.reads() {
             for &name in added.clone().chain(read.shown.keys()) {
@@ -163,6 +177,21 @@ impl History {
                 let writes = self.calls.iter().filter(|it| it.adds(name) || it.removes(name));
                 let writes: Vec<&Call> = writes.collect();
                 return Err((invariant, format!("{name} {problem} in {read:?}; see {writes:?}")));
+            }
+        }
+        let names: BTreeSet<u64> = added.copied().collect();
+        for (call, count) in self.calls.iter().filter_map(|call| Some((call, call.count?))) {
+            let allows = |name: u64, shown: Shown| {
+                self.problem(&Call { shown, ..call.clone() }, name, has_lost_events).is_none()
+            };
+            let least = names.iter().filter(|&&name| !allows(name, Shown::new())).count();
+            let most = names.iter().filter(|&&name| allows(name, [(name, None)].into())).count();
+            if !(least..=most).contains(&count) {
+                let calls = &self.calls;
+                return Err((
+                    invariant,
+                    format!("{call:?} is not {least} to {most}; see {calls:?}"),
+                ));
             }
         }
         Ok(())

@@ -35,6 +35,8 @@ enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Read,
+    /// Asks for the size of a set or hash.
+    Count,
     /// Adds members or sets fields. In a counter, the one name is the number of the increment.
     Add(Vec<u64>),
     Remove(u64),
@@ -53,6 +55,12 @@ pub(super) struct Workload {
     /// quiet one lives through restarts and ring changes.
     current: BTreeMap<(Kind, bool), (Subject, u64)>,
     subjects: u64,
+}
+
+impl Action {
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self, Self::Read | Self::Count)
+    }
 }
 
 impl Workload {
@@ -109,6 +117,7 @@ impl Workload {
             (Action::Read, 1..) => Some((same, Action::Remove(*shown.keys().last()?))),
             (Action::Remove(_) | Action::Clear, 0 | 1) => Some((same, Action::Read)),
             (Action::Remove(name), 2) => Some((other, Action::Add(vec![*name]))),
+            (Action::Add(_) | Action::Remove(_) | Action::Clear, 3) => Some((same, Action::Count)),
             _ => None,
         }
     }
@@ -126,8 +135,7 @@ impl Subject {
     /// The commands of the call with this index. Some writes also set an expiry, which never comes.
     pub(super) fn commands(self, action: &Action, call: usize, may_expire: bool) -> Vec<String> {
         let command = self.command(action, call);
-        if !may_expire || *action == Action::Read || !self.number.is_multiple_of(2) || call % 3 != 1
-        {
+        if !may_expire || action.is_read() || !self.number.is_multiple_of(2) || call % 3 != 1 {
             return vec![command];
         }
         let expire = format!("EXPIREAT {} {}", self.key(), FAR_FUTURE_S + call as u64);
@@ -147,6 +155,8 @@ impl Subject {
                 let names: Vec<u64> = (0..WRITES_MAX / 4 + NAMES).collect();
                 format!("{verb} {key} {}", each(&names, ""))
             }
+            (Kind::Set, Action::Count) => format!("SCARD {key}"),
+            (_, Action::Count) => format!("HLEN {key}"),
             (Kind::Set, Action::Read) => format!("SMEMBERS {key}"),
             (Kind::Hash, Action::Read) => format!("HGETALL {key}"),
             (Kind::Counter, Action::Add(names)) => format!("INCRBY {key} {}", amount(names[0])),

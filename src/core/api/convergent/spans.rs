@@ -32,7 +32,7 @@ struct Span {
 }
 
 /// The spans and cuts of one head.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Spans {
     open: Vec<Span>,
     cuts: Vec<Span>,
@@ -78,6 +78,13 @@ impl Spans {
     pub(crate) fn has_lost_since(&self, earlier: &Self) -> bool {
         earlier.open.iter().any(|old| self.open.iter().all(|new| new.first != old.first))
             || self.cuts.iter().any(|cut| !earlier.cuts.contains(cut))
+    }
+
+    /// Whether it is certain to hold every dot that an `earlier` state of the head held.
+    pub(crate) fn holds_all_of(&self, earlier: &Self) -> bool {
+        let goes_on =
+            |old: &Span| self.open.iter().any(|new| new.first == old.first && new.last >= old.last);
+        earlier.open.iter().all(goes_on) && !self.has_lost_since(earlier)
     }
 
     /// A dot that is live until the collection is deleted or replaced.

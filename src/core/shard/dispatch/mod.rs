@@ -246,10 +246,18 @@ impl Shard {
         self.features.redis.limit_scripts(budget.script_bytes());
     }
 
+    /// Lets leaders keep decoded pages, but no more bytes than the table caches.
+    pub(crate) fn enable_page_cache(&mut self, table_cache_bytes: usize) {
+        let bytes_max = self.shared.memory.page_cache_bytes().min(table_cache_bytes);
+        self.features.consensus.page_cache.bytes_max = bytes_max;
+    }
+
     /// The memory that the shard uses besides its table. O(members).
     pub(crate) fn memory_use(&self) -> MemoryUse {
         let remembered = self.shared.requests.memory_bytes()
             + self.features.consensus.result_bytes()
+            + self.features.consensus.page_cache.memory_bytes()
+            + self.shared.partitions.chunked.counts.memory_bytes()
             + self.features.redis.script_bytes()
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()

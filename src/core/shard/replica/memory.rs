@@ -5,8 +5,8 @@
 //! gets at most a share of the shard's budget if that is less.
 
 use crate::limits::{
-    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, PAGE_CACHE_BYTES_MAX, REQUESTS_REMEMBERED,
-    SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX,
+    JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, MEMBER_COUNT_BYTES_MAX, PAGE_CACHE_BYTES_MAX,
+    REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX,
 };
 
 /// The memory of a remembered request id, in bytes.
@@ -19,6 +19,7 @@ const RESULTS_SHARE: usize = 8;
 const SNAPSHOTS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
 const PAGES_SHARE: usize = 32;
+const MEMBER_COUNTS_SHARE: usize = 32;
 const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
 const UNDURABLE_SHARE: usize = 8;
@@ -88,6 +89,11 @@ impl MemoryBudget {
     /// The bytes of decoded pages that the shard's leaders keep.
     pub(crate) fn page_cache_bytes(self) -> usize {
         PAGE_CACHE_BYTES_MAX.min(self.0 / PAGES_SHARE)
+    }
+
+    /// The bytes that the counts of convergent collections may take.
+    pub(crate) fn member_count_bytes(self) -> usize {
+        MEMBER_COUNT_BYTES_MAX.min(self.0 / MEMBER_COUNTS_SHARE)
     }
 
     /// The bytes of scripts that the shard caches.

@@ -79,7 +79,7 @@ pub struct Store {
     tail: Tail,
     cache: Cache,
     /// The maximum size of both caches together, in bytes.
-    cache_max: usize,
+    pub(crate) cache_max: usize,
     /// Records read from disk, pinned because the cache may not admit them. They stay until the
     /// turn after next, and while more reads are in flight. An input that needs several records
     /// requests them one by one and restarts after each, so it would never finish if the first were

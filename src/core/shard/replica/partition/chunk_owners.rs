@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::member_counts::MemberCounts;
 use crate::api::convergent::spans::{Spans, is_cut, is_span};
 use crate::api::{CHUNK_BUCKET, chunk_owner};
 use crate::causality::Object;
@@ -24,6 +25,7 @@ pub(crate) struct Owners {
     pub(crate) changed: Vec<(Key, bool)>,
     /// The partitions whose chunks the sweeper has yet to look for.
     pub(crate) new_partitions: Vec<PartitionId>,
+    pub(crate) counts: MemberCounts,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +52,9 @@ impl Owners {
     /// Notes the records of a put.
     #[inline]
     pub(crate) fn track(&mut self, records: &Records) {
+        if !self.counts.is_empty() {
+            records.iter().for_each(|record| self.counts.on_put(record.key.token));
+        }
         let matters = |it: &Record| it.key.bucket == CHUNK_BUCKET || it.object.has_parts();
         if !self.known.is_empty() || records.iter().any(|record| matters(record)) {
             records.iter().for_each(|record| self.track_head(record));

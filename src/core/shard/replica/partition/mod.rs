@@ -14,6 +14,7 @@ mod expired;
 pub(crate) mod expiry;
 #[cfg(test)]
 mod laws;
+pub(crate) mod member_counts;
 pub(crate) mod open_rounds;
 pub(crate) mod owned;
 mod removals;

@@ -222,6 +222,7 @@ impl Partitions {
         if is_deleted {
             self.expiring.expired.remove_key(&record.key);
         }
+        self.chunked.counts.on_put(token);
         let seq = Self::store_hint(table, record);
         if is_deleted {
             self.expiring.on_deleted(table, token);

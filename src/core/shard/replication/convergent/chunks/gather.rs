@@ -6,6 +6,7 @@
 //! clocks show that no add is missing. A round has an operation id of its own, so late answers
 //! match nothing.
 
+use super::counting::{Counting, Verdict};
 use super::progress::{Page, Progress};
 use super::reading::Reading;
 use super::writing::Writing;
@@ -166,6 +167,9 @@ impl GatherOp {
             if let Some(page) = self.round.repairing.take() {
                 return self.take(cx, page);
             } else if !self.is_behind_session() {
+                if let Some(counting) = self.progress.counting.take() {
+                    return self.take_counts(cx, counting);
+                }
                 let page = Page::merged(self.round.pages());
                 if !self.may_miss_adds(&page) || !self.probe(cx) {
                     return self.repair(cx, page);
@@ -244,6 +248,20 @@ impl GatherOp {
         self.round.replicas.send(cx, (self.round.id, 0), Seq(0), repair);
         cx.counters.read_repairs += 1;
         self.advance(cx);
+    }
+
+    fn take_counts(mut self: Box<Self>, cx: &mut Context<'_>, mut counting: Counting) {
+        let pages: Vec<&Page> = self.round.pages().collect();
+        // During a ring change, what a read shows must first reach the new replicas.
+        if cx.view.joint_replicas(self.routing.place.partition).is_none() {
+            match counting.judge(&pages) {
+                Verdict::Agreed { members } => self.progress.take_count(&pages, members),
+                Verdict::AskAgain => self.progress.counting = Some(counting),
+                Verdict::ReadMembers => {}
+            }
+        }
+        self.deadline = self.deadline.max(cx.now.mono.plus_ms(PAGE_READ_TIMEOUT_MS.into()));
+        self.begin_round(cx);
     }
 
     fn take(mut self: Box<Self>, cx: &mut Context<'_>, page: Page) {

@@ -6,10 +6,12 @@
 //! | `serving` | a replica's answer to a request for them |
 //! | `gather`, `progress` | reads them from a quorum, a page at a time; what that has found |
 //! | `reading`, `writing` | what a read and a write gather, and what they make of it |
+//! | `counting` | the number of members, from the counts that replicas keep |
 //! | `editing` | which record each new entry of a write goes to |
 //! | `survey` | finds the collections that have chunks on a shard |
 //! | `sweeper` | removes their deleted members |
 
+mod counting;
 mod editing;
 pub(crate) mod gather;
 pub(crate) mod loader;

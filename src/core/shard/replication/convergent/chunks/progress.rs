@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::counting::Counting;
 use crate::api::Fault;
 use crate::api::collection::Pair;
 use crate::api::convergent::chunks::{chunk_of, members_in};
-use crate::api::convergent::spans::{Size, Spans, is_split};
+use crate::api::convergent::entries::shown_kind;
+use crate::api::convergent::spans::{Size, Spans, estimate, is_split};
 use crate::causality::{Dot, Entry, Object, PartitionClock, merge};
 use crate::limits::{BATCH_BYTES_MAX, CONVERGENT_CHUNKS, PAGE_KEYS_MAX};
 use crate::ordering::CollectMap;
@@ -38,6 +40,8 @@ pub(super) struct Progress {
     pub(super) chunks: BTreeMap<u16, Object>,
     chunk_bytes: usize,
     pub(super) range: Option<Range>,
+    /// Set while the counts of the replicas may spare it the range.
+    pub(super) counting: Option<Counting>,
     /// The events that some page reflects, and those that every page does.
     pub(super) seen: PartitionClock,
     pub(super) covered: Option<PartitionClock>,
@@ -145,8 +149,23 @@ impl Progress {
         Self { unread, range, ..Self::default() }
     }
 
+    /// Ends the range with the number of members on which these answers agree.
+    pub(super) fn take_count(&mut self, pages: &[&Page], members: usize) {
+        for page in pages {
+            self.head = merge(&self.head, &page.head);
+            self.seen.join(&page.known);
+        }
+        let estimated = shown_kind(&self.head).map(|kind| estimate(&self.head, kind));
+        let [_, bytes] = estimated.unwrap_or_default().unsigned();
+        let range = self.range.as_mut().expect("a count stands for a range");
+        (range.size, range.next) = (Size::new(members, bytes), None);
+    }
+
     /// The next page; `None` if it is done.
     pub(super) fn selection(&self) -> Option<Selection> {
+        if self.counting.is_some() {
+            return Some(Selection::Count);
+        }
         if self.unread.is_empty() {
             return self.range.as_ref()?.selection();
         }

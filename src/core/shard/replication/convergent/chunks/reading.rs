@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::counting::Counting;
 use super::gather::{GatherOp, Purpose};
 use super::progress::{Progress, Range, chunks_of};
 use crate::api::collection::Kind;
@@ -35,7 +36,11 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> 
     let place = cx.view.place(command.key().expect("such a command has a key"))?;
     Quorum::of_read(cx.view, request, &place.replica_set)?;
     let (reading, progress) = if let Command::GetMembers(read) = &**command {
-        (Reading::Members(read.wanted.clone()), plan(&read.wanted))
+        let mut progress = plan(&read.wanted);
+        if read.wanted == Wanted::Length && cx.view.has_level_5() {
+            progress.counting = Some(Counting::default());
+        }
+        (Reading::Members(read.wanted.clone()), progress)
     } else if let Command::GetPart(download) = &**command {
         plan_part(download)?
     } else if let Command::GetSearchable { .. } = **command {

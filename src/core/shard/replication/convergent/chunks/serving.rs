@@ -1,5 +1,6 @@
 //! A replica's answer to a request for the chunks of a collection.
 
+use super::counting;
 use super::loader::{ChunkReader, Load, Loaded, Miss, stored_numbers};
 use crate::api::convergent::chunks::chunk_token;
 use crate::causality::NodeId;
@@ -71,6 +72,7 @@ fn load(
 ) -> Result<Loaded, Miss> {
     let owner = &request.key;
     let (numbers, rest) = match request.selection {
+        Selection::Count => return counting::serve(cx, request, loader),
         Selection::Listed(ref numbers) => (numbers.clone(), None),
         Selection::Range { from, limit } => {
             stored_numbers(cx.table, owner, (from, limit.clamp(1, PAGE_KEYS_MAX)))
