@@ -186,6 +186,8 @@ pub const NAMES: &[&str] = &[
     "a connection read a key directly",
     "a connection wrote keys directly",
     "several reads were confirmed by one message",
+    "one message reported on several partitions",
+    "a quorum read needed no value",
     "the leader of a log listed the keys of a bucket",
     "a bucket changed its partitioning",
     "a conversion moved keys",

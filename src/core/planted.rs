@@ -285,6 +285,10 @@ bugs! {
     UnknownRunRepeated = "unknown-run-repeated",
     /// Reads that share a message are answered whatever the other replica says. K1.
     SharedReadNotConfirmed = "shared-read-not-confirmed",
+    /// A scan skips a partition in which just one replica of its quorum has no keys. Q1.
+    ScanTrustsEmptyReplica = "scan-trusts-empty-replica",
+    /// A read without values shows the first answer, whatever the other replicas say.
+    OutlinesNotCompared = "outlines-not-compared",
     /// A leader votes for its entry before another replica has checked what it read. K1.
     LeaderVotesFirst = "leader-votes-first",
     /// A replica votes for an entry without checking what its leader read. K1.
