@@ -395,6 +395,8 @@ bugs! {
     TornTreesKept = "torn-trees-kept",
     /// The patch of a page stays when the page is deleted. G2.
     PatchOutlivesPage = "patch-outlives-page",
+    /// A replica keeps its count of the members in a chunk that has changed. X2.
+    MemberCountNotUpdated = "member-count-not-updated",
     /// A leader keeps its decoded pages although the log has gone on without them. G1.
     StalePagesKept = "stale-pages-kept",
     /// A name that a large removal has left in a sorted set passes for a member. G3.

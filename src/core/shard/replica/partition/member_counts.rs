@@ -17,6 +17,7 @@ use crate::api::convergent::spans::{Spans, is_cut, is_span, is_tally};
 use crate::causality::{Dot, Object};
 use crate::hash::{Key, Token};
 use crate::ordering::CollectMap;
+use crate::planted::{ExtraBug, planted};
 
 /// About the memory for one collection, and for each of its chunks and each member of its head.
 const COUNT_BYTES: usize = 2_048;
@@ -65,6 +66,7 @@ impl MemberCounts {
 
     pub(crate) fn on_put(&mut self, token: Token) {
         if let Some(count) = first_token(token).and_then(|first| self.counts.get_mut(&first))
+            && !planted(ExtraBug::MemberCountNotUpdated)
             && count.stale.insert(number_at(token))
         {
             self.bytes += size_of::<u32>();
