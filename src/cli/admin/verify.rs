@@ -11,13 +11,14 @@ use serde_json::json;
 
 use super::verify_trees;
 use crate::cli::client::{Client, ClientFlags};
+use crate::cli::data::pages;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
 
 /// Partitions per request.
-const PAGE: u64 = 64;
+const PAGE: u64 = 256;
 /// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 30_000;
 /// The feature level from which collections have pages.
@@ -126,9 +127,12 @@ impl Findings {
     /// Compares the contents of the partitions whose clocks are equal.
     fn compare_contents(&mut self, client: &mut Client) -> Result<(), Failure> {
         let known: BTreeSet<u64> = self.different.iter().map(|it| it.partition).collect();
+        let survey = Call::read("VERIFY").number("limit", 1).json("occupied", "true");
+        let occupied = pages::occupied(&client.call(&survey)?);
+        let has_records = |partition| occupied.as_ref().is_none_or(|it| it.contains(&partition));
         let slots = u64::from(SLOTS) / self.partitions.max(1);
         let progress = Progress::of("verify contents", "partitions", Some(self.partitions));
-        for partition in (0..self.partitions).filter(|it| !known.contains(it)) {
+        for partition in (0..self.partitions).filter(|it| !known.contains(it) && has_records(*it)) {
             let (mut cursor, mut parts) = (partition * slots, Self::default());
             loop {
                 let call = Call::read("VERIFY").text("cursor", &cursor.to_string());

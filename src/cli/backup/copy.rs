@@ -4,6 +4,8 @@
 //! meanwhile are then corrected. The range is held back until it is complete, because it is read
 //! again if a snapshot is lost.
 //!
+//! A partition that a quorum has found empty is copied as of that moment, without a snapshot.
+//!
 //! A range is read up to 16 times. Its keys wait in a temporary file beside the backup, or for a
 //! pipe in `TMPDIR`. Each bucket in use takes one scan of all records, so the time grows with keys
 //! times buckets. If a key has siblings and one of them is a large collection, the backup may hold
@@ -99,7 +101,13 @@ impl<W: Write> Copier<'_, W> {
     /// only in a cluster with a primary.
     pub(super) fn copy(&mut self, buckets: &[Bucket], count: u64) -> Result<(), Failure> {
         let first = self.placement(&buckets[0]);
-        let (samples, mut left) = (first.sample_keys(), first.range());
+        let (mut samples, mut left) = (first.sample_keys(), first.range());
+        if let [bucket] = buckets
+            && left.len() > 1
+            && let Some(occupied) = self.occupied(&bucket.name)?
+        {
+            samples.retain(|&partition, _| occupied.contains(&partition.into()));
+        }
         let widest =
             (u64::from(self.partitions) * RANGE_KEYS / count.max(1)).min(left.len() as u64);
         let (mut failures, mut reported) = (0, 0);
@@ -154,9 +162,8 @@ impl<W: Write> Copier<'_, W> {
         while let Some(cursor) = next {
             let mut page = self.scan(bucket.name, cursor)?;
             next = page.next.filter(is_within);
-            let count = page.records.partition_point(|it| bucket.partition_of(&it.key) < range.end);
-            page.records.truncate(count);
-            held.count(count as u64, progress);
+            page.retain(|it| snapshots.has(bucket.partition_of(&it.key)));
+            held.count(page.records.len() as u64, progress);
             held.pieces.push(
                 (index, Piece::Scanned),
                 &keys::encode(&whole_records(page, &mut large, progress)),
@@ -214,6 +221,12 @@ impl<W: Write> Copier<'_, W> {
             let part = if let Piece::Part(part) = piece { part } else { Part::ONLY };
             self.output.write(&buckets[index], part, &records)
         })
+    }
+
+    /// The partitions that may have keys of a bucket, if the node can tell.
+    fn occupied(&mut self, bucket: &str) -> Result<Option<BTreeSet<u64>>, Failure> {
+        let count = self.level.apply(Call::read("COUNT")).text("bucket", bucket);
+        Ok(pages::occupied(&retry::call(self.client, &count.json("occupied", "true"))?))
     }
 
     fn scan(&mut self, bucket: &str, cursor: u64) -> Result<FullPage, Failure> {

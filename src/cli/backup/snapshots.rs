@@ -90,6 +90,10 @@ impl Snapshots {
         Ok(Self { open: keys.iter().zip(send(client, &calls)?).map(entry).collect(), renewed })
     }
 
+    pub(super) fn has(&self, partition: u16) -> bool {
+        self.open.contains_key(&partition)
+    }
+
     /// Keeps them from expiring, by asking now and then for changes beyond the last.
     pub(super) fn renew(&mut self, client: &mut Client, bucket: Placement<'_>) -> Result<(), Stop> {
         if self.renewed.elapsed().as_millis() > u128::from(SNAPSHOT_IDLE_MS / 8) {

@@ -1,6 +1,6 @@
 //! Pagination in token order, shared by `scan`, `export` and `backup`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use clap::Args;
@@ -99,6 +99,11 @@ pub(crate) fn with_siblings(scan: Call) -> Call {
     scan.json("values", "true").json("siblings", "true").json("summarize", "true")
 }
 
+/// The partitions in the reply to a request with `occupied`; `None` from a node that ignores it.
+pub(crate) fn occupied(answer: &Answer) -> Option<BTreeSet<u64>> {
+    serde_json::from_str(answer.raw("occupied")?.get()).ok()
+}
+
 /// The buckets of the Redis databases, which exist without being listed.
 pub(crate) fn databases() -> impl Iterator<Item = String> {
     (1..DATABASES).map(|number| format!("db{number}"))
@@ -150,6 +155,15 @@ impl FullPage {
             })
         };
         read().map_err(Failure::unreadable)
+    }
+
+    /// Drops the records that `keeps` rejects.
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&Stored) -> bool) {
+        let (records, large) = (std::mem::take(&mut self.records), std::mem::take(&mut self.large));
+        for (index, record) in records.into_iter().enumerate().filter(|(_, it)| keeps(it)) {
+            self.large.extend(large.get(&index).map(|&it| (self.records.len(), it)));
+            self.records.push(record);
+        }
     }
 }
 

@@ -88,6 +88,16 @@ impl Entry {
         self.leave_out_value();
     }
 
+    /// [`Entry::shorten`] at feature level 5, for a payload of which only the CRC-32C is known.
+    pub(crate) fn shorten_unread(&mut self, crc: u32) {
+        // The CRC of no bytes is 0, so this leaves the request id as it is.
+        self.payload.clear();
+        self.shorten(true);
+        if self.rid != 0 {
+            self.rid = crate::hash::fold(crc.into(), self.rid);
+        }
+    }
+
     /// Stores the round in place of a request id. A change of expiry needs that field, and uses its
     /// `path`, unless it has an origin there, which keeps it from reviving anything (`renewal.rs`).
     pub(crate) fn set_round(&mut self, RoundId(id): RoundId) {

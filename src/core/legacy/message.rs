@@ -196,6 +196,7 @@ pub enum RingMessage {
         /// Its clock.
         clock: PartitionClock,
     },
+    Survey(Box<crate::shard::SurveyMessage>),
 }
 
 impl Message {
@@ -309,6 +310,7 @@ impl From<Own> for Message {
             Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
             Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
             Own::Content(message) => Self::Ring(RingMessage::Content(message)),
+            Own::Survey(message) => Self::Ring(RingMessage::Survey(message)),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
             Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
             Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
@@ -357,6 +359,7 @@ impl From<RingMessage> for Own {
             RingMessage::Confirm(message) => Self::Confirm(message),
             RingMessage::Chunks(request) => Self::Chunks(request),
             RingMessage::Content(message) => Self::Content(message),
+            RingMessage::Survey(message) => Self::Survey(message),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),

@@ -75,7 +75,8 @@ impl From<api::Request> for Request {
         } = request;
         let (level, [r, w]) = super::consistency::encode(level, [r, w]);
         let left_ms = left_ms - u32::from(is_timeout_chosen && is_default_timeout(left_ms));
-        let previous = previous || variation.is_some();
+        // A variation that was never released is dropped, which leaves the ordinary operation.
+        let previous = previous || variation.is_some() && variation == variation_of(&op);
         Self {
             op,
             level,

@@ -37,6 +37,7 @@ pub(crate) use protocol::consensus::{
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
+pub use protocol::survey::SurveyMessage;
 pub use protocol::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, Late, Message,
     Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt, ShardId, Stamp,

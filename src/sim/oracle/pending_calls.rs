@@ -32,7 +32,7 @@ impl PendingCalls {
     pub(crate) fn note(&mut self, from: NodeId, message: &Message) {
         let (call, question) = match message.unfenced().1 {
             Message::Read { call, partition, key, full_up_to, .. } => {
-                (call, Question::Read(*partition, key.clone(), *full_up_to > 0))
+                (call, Question::Read(*partition, key.clone(), *full_up_to > 1))
             }
             Message::Replicate { call, partition, items, .. } => {
                 let dots = items.iter().flat_map(|item| item.dots.iter().copied());
@@ -74,6 +74,7 @@ impl PendingCalls {
             | Message::Settled(_)
             | Message::Confirm(_)
             | Message::Content(_)
+            | Message::Survey(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
@@ -173,6 +174,7 @@ impl PendingCalls {
             | Message::Settled(_)
             | Message::Confirm(_)
             | Message::Content(_)
+            | Message::Survey(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }

@@ -332,6 +332,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Changes(_)
         | Message::Confirm(_)
         | Message::Content(_)
+        | Message::Survey(_)
         | Message::Chunks(_)
         | Message::Release { .. } => {}
     }
@@ -389,6 +390,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Chunks(_) => ("read chunks", None, false),
         Message::Content(_) => ("compare contents", None, false),
         Message::Confirm(_) => ("shared read", None, false),
+        Message::Survey(_) => ("survey", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),
     }

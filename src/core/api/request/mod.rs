@@ -51,6 +51,11 @@ pub enum Variation {
     Contents,
     /// [`Op::Scan`] also lists the keys that have expired and are not purged yet.
     WithExpired,
+    /// [`Op::Get`], and [`Op::Scan`] with `values`, may leave out the payloads. Only the type and
+    /// the expiry of the winner are needed.
+    WithoutValues,
+    /// [`Op::Count`] and [`Op::Verify`] only list the partitions that may hold something.
+    Occupied,
 }
 
 impl Request {

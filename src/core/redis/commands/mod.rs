@@ -59,6 +59,8 @@ pub(crate) struct Command {
     pub(crate) feature_level: u32,
     /// Whether it runs a script, which may use any key of its partition.
     pub(crate) is_script: bool,
+    /// Whether it reads only the existence, the type and the expiry of its keys.
+    pub(crate) ignores_values: bool,
     /// How it waits, if it may.
     pub(crate) blocks: Option<Blocks>,
     /// What it does in a transaction; `None` = it may not be in one.
@@ -177,6 +179,7 @@ impl Command {
             role: Some(Role::Read),
             feature_level: 2,
             is_script: false,
+            ignores_values: false,
             blocks: None,
             handler: None,
             edit: None,
@@ -301,6 +304,10 @@ impl Command {
 
     pub(super) const fn shortcut(self, shortcut: Shortcut) -> Self {
         Self { route: Route::Shortcut(shortcut), ..self }
+    }
+
+    pub(super) const fn ignoring_values(self) -> Self {
+        Self { ignores_values: true, ..self }
     }
 
     /// For a write whose effect merges, so that convergent buckets accept it.

@@ -68,6 +68,23 @@ pub(crate) fn fetch(
     (fetched, depends_on)
 }
 
+/// The same, but reads no large value if the key's outline `suffices`.
+pub(crate) fn fetch_outline(
+    table: &mut dyn Table,
+    queues: &mut WaitQueues,
+    key: &Key,
+    suffices: fn(&Object) -> bool,
+) -> (Fetch<Object>, Seq) {
+    match table.get_outline(key) {
+        (Lookup::Found(outline), seq) if suffices(&outline) => (Fetch::Found(outline), seq),
+        (Lookup::Cold, seq) => {
+            queues.parked.await_record(key.token);
+            (Fetch::Waiting, seq)
+        }
+        (Lookup::Found(_) | Lookup::Absent | Lookup::Unknown, _) => fetch(table, queues, key),
+    }
+}
+
 impl Loader {
     /// [`Table::get`] for a reader that is to be resumed if the record is cold.
     pub(crate) fn get(

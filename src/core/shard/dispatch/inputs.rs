@@ -253,6 +253,7 @@ impl Features {
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
             Message::Content(message) => compare::on_request(cx, from, &message),
+            Message::Survey(it) => serve::survey::on_request(cx, &self.anti_entropy, from, &it),
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -478,7 +479,7 @@ impl Features {
     }
 }
 
-/// The call that a message of search, the change feed or the content check answers, if any.
+/// The call that a message answers, if its type serves for both requests and responses.
 fn answered_call(message: &Message) -> Option<CallId> {
     if let Message::Search(search) = message {
         search.answered_call()
@@ -486,6 +487,8 @@ fn answered_call(message: &Message) -> Option<CallId> {
         changes.answered_call()
     } else if let Message::Content(content) = message {
         content.answered_call()
+    } else if let Message::Survey(survey) = message {
+        survey.answered_call()
     } else {
         None
     }

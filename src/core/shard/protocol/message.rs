@@ -11,6 +11,7 @@ use super::content_check::ContentMessage;
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
+use super::survey::SurveyMessage;
 use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
     Attempt, BatchKind, Cause, Command, Fault, Holding, Item, Op, Reply, Request, RequestId, Scan,
@@ -103,7 +104,8 @@ pub enum Message {
         /// The key to read.
         key: Key,
         /// If the payloads total more than this many bytes, the replica may send a digest. 0
-        /// requests the object without payloads.
+        /// requests the object without payloads. From feature level 5 on, 1 requests that only if
+        /// the type and the expiry can be told without them.
         full_up_to: u32,
         /// Remaining timeout in milliseconds.
         left_ms: u32,
@@ -316,6 +318,8 @@ pub enum Message {
     Chunks(Box<ChunkRequest>),
     /// Compares the contents of a range of keys. Sent from feature level 5 on.
     Content(Box<ContentMessage>),
+    /// A question about many partitions, or its answer. Sent from feature level 5 on.
+    Survey(Box<SurveyMessage>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -600,6 +604,7 @@ impl Message {
             Self::Changes(message) => message.route(),
             Self::Confirm(message) => message.route(),
             Self::Content(message) => message.route(),
+            Self::Survey(message) => message.route(),
             Self::Chunks(request) => Route::Partition(request.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }

@@ -15,6 +15,7 @@ pub(crate) mod ring;
 mod scripts;
 pub(crate) mod search;
 pub(crate) mod stamp;
+pub(crate) mod survey;
 
 pub(crate) use self::ring::{Cursor, Requests, RequestsPage, RingMessage};
 pub(crate) use crate::seq::Seq;

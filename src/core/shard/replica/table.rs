@@ -56,6 +56,22 @@ pub trait Table {
         false
     }
 
+    /// Like `get`, but a value that is stored apart from its key is not read. Its entry is then
+    /// shortened as at feature level 5, so the object must not be stored again.
+    fn get_outline(&mut self, key: &Key) -> (Lookup, Seq) {
+        self.get(key)
+    }
+
+    /// The same for `read`.
+    fn read_outline(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
+        self.read(entry)
+    }
+
+    /// Whether a range of tokens has a corrupt record that [`Table::count`] does not include.
+    fn has_lost_records(&self, _tokens: (Token, Token)) -> bool {
+        false
+    }
+
     /// Tokens whose records were found corrupt since the last call, or at startup.
     fn take_damaged(&mut self) -> Vec<Token>;
 

@@ -5,6 +5,7 @@
 mod buckets;
 mod collector;
 mod content_check;
+mod cost;
 mod disk_queue;
 mod feed;
 pub(super) mod harness;

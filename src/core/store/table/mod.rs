@@ -10,6 +10,7 @@
 mod budget;
 pub(super) mod clock_buffer;
 pub(super) mod index;
+mod outlines;
 mod pressure;
 pub(super) mod read_cache;
 pub(super) mod tail_cache;
@@ -110,6 +111,8 @@ pub struct Store {
     damaged_reads: u64,
     /// Tokens of corrupt records not yet reported to the shard.
     damaged: Vec<Token>,
+    /// Tokens whose records were corrupt at startup. Only there can the index have lost entries.
+    damaged_at_start: BTreeSet<Token>,
     /// A copy of each put, for the simulator's oracles; `None` in production.
     pub(crate) observed: Option<Vec<(Seq, Batch)>>,
 }
@@ -213,6 +216,7 @@ impl Store {
             cache: Cache::new(parts.cache_bytes - tail_bytes),
             cache_max: parts.cache_bytes,
             budget: Budget { max: parts.memory_bytes, ..Budget::default() },
+            damaged_at_start: parts.damaged.iter().copied().collect(),
             damaged: parts.damaged,
             ..Self::default()
         }
@@ -877,6 +881,25 @@ impl Table for Store {
 
     fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
         self.index.is_outside(entry, bucket)
+    }
+
+    fn get_outline(&mut self, key: &Key) -> (Lookup, Seq) {
+        match self.outline(key.token, |it| it.fingerprint() == key.mark) {
+            Some((found, lookup, seq)) if found == *key || lookup == Lookup::Cold => (lookup, seq),
+            Some(_) | None => self.get(key),
+        }
+    }
+
+    fn read_outline(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
+        match self.outline(entry.token, |it| it.place.0 == entry.place) {
+            Some((key, lookup, seq)) => (Some((key, lookup)), seq),
+            None => self.read(entry),
+        }
+    }
+
+    fn has_lost_records(&self, (first, last): (Token, Token)) -> bool {
+        let mut tokens = self.damaged_at_start.range(first..=last);
+        tokens.any(|&token| self.index.find(token).iter().any(|it| it.is_lost()))
     }
 
     fn take_damaged(&mut self) -> Vec<Token> {

@@ -153,3 +153,39 @@ fn shared_votes_and_values_survive_compactions_and_restarts_with_any_number_of_s
     node.pass(100);
     assert!(node.wal.status().live_bytes < 30_000);
 }
+
+#[test]
+fn an_outline_equals_the_shortened_object_and_reads_no_value() {
+    let (mut node, key) = (start(config(1, 1 << 16)), Key::plain("key"));
+    for (rid, tag) in [(0, 0), (77, 1)] {
+        let mut write = node.record(&key, Some(&[7; 10_000]));
+        let entry = &mut write.object.entries[0];
+        (entry.rid, entry.tag, entry.expiry_ms) = (rid, tag, 5);
+        let mut expected = put(&mut node, write.clone()).object;
+        expected.entries[0].shorten(true);
+        node = sharing(node.restart());
+        assert_eq!(node.stores[0].get_outline(&key).0, Lookup::Cold);
+        node.fetch(0);
+        let (store, mut page) = (&mut node.stores[0], Vec::new());
+        assert_eq!(store.get_outline(&key).0, Lookup::Found(expected.clone()));
+        store.page(key.token, key.token, 1, &mut page);
+        assert_eq!(store.read_outline(&page[0]).0, Some((key.clone(), Lookup::Found(expected))));
+        assert_eq!(store.get(&key).0, Lookup::Cold, "the value is still on disk");
+        assert_holds(&mut node, &write);
+    }
+}
+
+#[test]
+fn a_lost_record_is_reported_until_its_key_is_written_again() {
+    let (mut node, key) = (start(config(1, 1 << 16)), Key::plain("key"));
+    node.put(&key, Some(b"first"));
+    node.settle();
+    node.put(&Key::plain("other"), Some(b"second"));
+    let (mut node, tokens) = (node.restart(), partition_of(&key).tokens(PARTITIONS));
+    assert!(!node.stores[0].has_lost_records(tokens));
+    destroy(&mut node, b"first");
+    let mut node = node.restart();
+    assert!(node.stores[0].has_lost_records(tokens));
+    node.put(&key, Some(b"third"));
+    assert!(!node.stores[0].has_lost_records(tokens));
+}

@@ -50,6 +50,7 @@ pub(super) enum Field {
     Ttl,
     ExpiresAtMs,
     UpperBound,
+    Occupied,
     IfMatch,
     IfAbsent,
     IfValue,
@@ -98,7 +99,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 72] = [
+const FIELDS: [(Field, &str); 73] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -126,6 +127,7 @@ const FIELDS: [(Field, &str); 72] = [
     (Field::Ttl, "ttl"),
     (Field::ExpiresAtMs, "expires_at_ms"),
     (Field::UpperBound, "upper_bound"),
+    (Field::Occupied, "occupied"),
     (Field::IfMatch, "if_match"),
     (Field::IfAbsent, "if_absent"),
     (Field::IfValue, "if_value"),

@@ -262,9 +262,7 @@ impl Writer<'_> {
     fn one(&mut self, body: Body, reply: Reply, session: &mut Session, facts: &Facts<'_>) {
         match (body, reply) {
             (_, Reply::Fault(fault)) => self.fault(&fault),
-            (Body::Get { key }, Reply::Read(read)) => {
-                self.value(&key, &read, session, facts.now.mono);
-            }
+            (Body::Get { key }, Reply::Read(it)) => self.value(&key, &it, session, facts.now.mono),
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
@@ -313,6 +311,9 @@ impl Writer<'_> {
                 self.close();
             }
             (Body::Count, Reply::Count(count)) => self.only("count", count),
+            (Body::Count | Body::Verified { .. }, Reply::Evaluated { result, .. }) => {
+                self.occupied(&result.sums());
+            }
             (Body::Page { values }, Reply::Page(page)) => self.page(&page, values),
             (Body::Changes, Reply::Changes(batch)) => self.changes(&batch),
             (Body::Sizes, Reply::Page(page)) => top::put_sizes(self.out, &page),
@@ -327,6 +328,16 @@ impl Writer<'_> {
             (Body::Defined, Reply::Defined { epoch }) => self.only("epoch", epoch),
             (body, reply) => unreachable!("{body:?} is not answered by {reply:?}"),
         }
+    }
+
+    fn occupied(&mut self, partitions: &[i64]) {
+        self.raw(r#"{"ok":true,"occupied":["#);
+        for (index, partition) in partitions.iter().enumerate() {
+            self.comma(index);
+            put_decimal(self.out, partition.unsigned_abs());
+        }
+        self.raw("]");
+        self.close();
     }
 
     /// Writes a reply that has one number.

@@ -333,7 +333,8 @@ impl<'a> Parser<'a> {
     }
 
     fn ttl(&self) -> Result<Call, Fault> {
-        let request = self.request(Op::Get { key: self.required_key()? })?;
+        let mut request = self.request(Op::Get { key: self.required_key()? })?;
+        request.variation = Some(Variation::WithoutValues);
         Ok(Call::one(request, self.answer(Body::Ttl)?))
     }
 
@@ -447,11 +448,15 @@ impl<'a> Parser<'a> {
         let is_filtered = !scan.prefix.is_empty() || self.session.access.has_prefixes();
         if !is_filtered && self.pattern()?.is_none() {
             let mut request = self.request(Op::Count { bucket: scan.bucket })?;
-            request.variation =
-                self.fields.flag(Field::UpperBound)?.then_some(Variation::UpperBound);
+            let bound = self.fields.flag(Field::UpperBound)?.then_some(Variation::UpperBound);
+            request.variation = self.occupied()?.or(bound);
             return Ok(Call::one(request, self.answer(Body::Count)?));
         }
         self.walk(None, Body::Count)
+    }
+
+    fn occupied(&self) -> Result<Option<Variation>, Fault> {
+        Ok(self.fields.flag(Field::Occupied)?.then_some(Variation::Occupied))
     }
 
     fn walk(&self, wanted: Option<usize>, body: Body) -> Result<Call, Fault> {
@@ -510,7 +515,7 @@ impl<'a> Parser<'a> {
         let contents = self.fields.flag(Field::Contents)?;
         let keys = self.fields.flag(Field::Keys)? || contents;
         let mut request = self.request(Op::Verify { from, limit, keys })?;
-        request.variation = contents.then_some(Variation::Contents);
+        request.variation = self.occupied()?.or(contents.then_some(Variation::Contents));
         if self.fields.timeout_ms()?.is_none() {
             request.left_ms = VERIFY_TIMEOUT_MS;
         }

@@ -7,7 +7,7 @@ use super::answer::Body;
 use super::plan::{Planner, SHOWN_BYTES_MAX, plain, request};
 use super::pubsub::broadcast::check_flush_mode;
 use crate::api::collection::Kind;
-use crate::api::{Op, PlacedBucket, Request, Scan, Session, WriteContext};
+use crate::api::{Op, PlacedBucket, Request, Scan, Session, Variation, WriteContext};
 use crate::hash::{BucketId, Key, Token, fold};
 use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
 use crate::redis::commands::Command;
@@ -56,9 +56,11 @@ impl Planner {
             // No key has such a type.
             Some(None) => return Ok(self.immediate(Body::EmptyPage)),
         };
-        // The type comes with the value.
+        // The type comes with the siblings.
         scan.values = kind.is_some();
-        Ok(self.one(request(Op::Scan(scan), session), body).matching(pattern))
+        let variation = kind.map(|_| Variation::WithoutValues);
+        let request = Request { variation, ..request(Op::Scan(scan), session) };
+        Ok(self.one(request, body).matching(pattern))
     }
 
     pub(super) fn keys(

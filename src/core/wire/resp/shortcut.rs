@@ -88,7 +88,7 @@ impl Planner {
                 Ok(self.showing(Op::Expire { key, expiry, only_if }, session))
             }
             // Nothing will be written, but Redis reports a bad time only if the key exists.
-            Err(_) => Ok(self.read(self.transaction_of(command, arguments)?, session)),
+            Err(_) => Ok(self.read(self.transaction_of(command, arguments)?, None, session)),
         }
     }
 

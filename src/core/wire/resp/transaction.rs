@@ -10,7 +10,7 @@ use super::answer::{Body, error_line, put_fault};
 use super::plan::{Planner, not_supported, plain, request};
 use super::writer::Writer;
 use crate::api::transaction::{Transaction, watched_versions};
-use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session};
+use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
@@ -226,6 +226,9 @@ impl Planner {
         session: &mut Session,
     ) -> Result<Call, Refusal> {
         let transaction = self.transaction_of(command, arguments)?;
+        if command.ignores_values {
+            return Ok(self.read(transaction, Some(Variation::WithoutValues), session));
+        }
         let wait = blocking::wait_of(command, arguments).filter(|_| !transaction.keys.is_empty());
         let call = self.run(Transaction { wait, ..transaction }, session);
         Ok(if wait.is_some() { call.blocking() } else { call })
@@ -242,15 +245,24 @@ impl Planner {
     }
 
     /// Answers a transaction from a plain read of each of its keys.
-    pub(super) fn read(&self, transaction: Transaction, session: &Session) -> Call {
-        let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
+    pub(super) fn read(
+        &self,
+        transaction: Transaction,
+        variation: Option<Variation>,
+        session: &Session,
+    ) -> Call {
+        let get = |key: &Key| {
+            let mut request = plain(Op::Get { key: key.clone() }, session);
+            request.variation = variation;
+            request
+        };
         let reads = transaction.keys.iter().map(get).collect();
         Call::reading(transaction, reads, self.answer(Body::Evaluated { resumes: false }))
     }
 
     fn run(&mut self, transaction: Transaction, session: &mut Session) -> Call {
         if only_reads(&transaction) {
-            return self.read(transaction, session);
+            return self.read(transaction, None, session);
         }
         let resumes = self.transactions.remember_scripts(&transaction);
         self.transactions.is_paused = resumes;

@@ -21,6 +21,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .shortcut(Shortcut::Del)
         .says("key [key ...]", "deletes keys with all their siblings; returns how many existed"),
     read("exists", -2, exists)
+        .ignoring_values()
         .keys(1, -1, 1)
         .says("key [key ...]", "returns how many of the keys exist"),
     write("expire", -3, expire).shortcut(Shortcut::Expire).says(
@@ -30,7 +31,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("expireat", -3, expire)
         .shortcut(Shortcut::Expire)
         .says("key unix-time-seconds [option]", "sets a key's expiry time as a Unix timestamp"),
-    read("expiretime", 2, expiry).says("key", "returns a key's expiry time as a Unix timestamp"),
+    read("expiretime", 2, expiry)
+        .ignoring_values()
+        .says("key", "returns a key's expiry time as a Unix timestamp"),
     write("persist", 2, expire)
         .shortcut(Shortcut::Expire)
         .says("key", "removes a key's expiry time"),
@@ -40,8 +43,10 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("pexpireat", -3, expire)
         .shortcut(Shortcut::Expire)
         .says("key unix-time-milliseconds [option]", "like EXPIREAT, in milliseconds"),
-    read("pexpiretime", 2, expiry).says("key", "like EXPIRETIME, in milliseconds"),
-    read("pttl", 2, expiry).says("key", "like TTL, in milliseconds"),
+    read("pexpiretime", 2, expiry)
+        .ignoring_values()
+        .says("key", "like EXPIRETIME, in milliseconds"),
+    read("pttl", 2, expiry).ignoring_values().says("key", "like TTL, in milliseconds"),
     write("rename", 3, rename)
         .keys(1, 2, 1)
         .says("key newkey", "renames a key within its partition"),
@@ -49,11 +54,15 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .keys(1, 2, 1)
         .says("key newkey", "like RENAME, unless the new key exists"),
     read("touch", -2, exists)
+        .ignoring_values()
         .keys(1, -1, 1)
         .says("key [key ...]", "like EXISTS, which delays an eviction too"),
     read("ttl", 2, expiry)
+        .ignoring_values()
         .says("key", "returns a key's TTL in seconds; -1 if it has none, -2 if the key is missing"),
-    read("type", 2, kind).says("key", "returns the type of a value, or none for a missing key"),
+    read("type", 2, kind)
+        .ignoring_values()
+        .says("key", "returns the type of a value, or none for a missing key"),
     removal("unlink", -2, delete)
         .keys(1, -1, 1)
         .shortcut(Shortcut::Del)

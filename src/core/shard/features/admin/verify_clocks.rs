@@ -4,16 +4,25 @@
 //! lacks part of the target is polled for two more seconds, because the events may be in flight.
 //! Later writes do not move the target, so replicas under constant load can still be found equal.
 //! No quorum is needed: a replica that is unreachable or silent is reported as such.
+//!
+//! The first clocks come from a survey of the nodes, so replicas that agree are never polled.
 
 use super::verify_keys::{Depth, VerifyKeysOp, compared};
-use crate::api::{Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified};
+use crate::api::{
+    Consistency, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified,
+};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{PartitionId, SLOTS};
-use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, OperationId};
+use crate::shard::calls::{
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Stragglers,
+};
+use crate::shard::protocol::survey::{Finding, Subject};
 use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq, Ticket};
 use crate::shard::replica::{Duty, Partition};
 use crate::shard::replication::AntiEntropy;
-use crate::shard::view::REPLICA_SET_MAX;
+use crate::shard::replication::read::occupancy::OccupancyOp;
+use crate::shard::replication::read::survey::{Question, Survey};
+use crate::shard::view::{Demand, REPLICA_SET_MAX};
 use crate::time::Mono;
 
 /// The polling interval, which is also the timeout of one poll, in milliseconds.
@@ -31,6 +40,8 @@ pub(crate) struct VerifyClocksOp {
     deadline: Mono,
     next_check: Mono,
     polls: u8,
+    /// The first stage, while it lasts.
+    survey: Option<Survey>,
     partitions: Vec<PartitionCheck>,
     next: Option<PartitionId>,
 }
@@ -65,10 +76,19 @@ impl Operation for VerifyClocksOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.next_check.min(self.deadline)
+        self.survey.as_ref().map_or(self.next_check.min(self.deadline), Survey::wake)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        if let Some(survey) = &mut self.survey {
+            let mut silent = Stragglers::known(cx);
+            if !survey.step(cx, event, &mut silent) {
+                return Some(self);
+            }
+            self.partitions.iter_mut().for_each(|check| check.take_clocks(survey));
+            (self.survey, self.next_check) = (None, cx.now.mono.plus_ms(POLL_MS));
+            return self.poll(cx);
+        }
         match event {
             Event::Answer(by, Message::VerifyReply { clock, equal_ms, .. }) => {
                 let (index, by) = by.in_group(REQUESTS_PER_ITEM);
@@ -100,6 +120,15 @@ impl VerifyClocksOp {
         let partitions = cx.view.require_layout()?.partitions;
         let origin = Origin::Client(ticket);
         let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let question = |subject, first: u16, end: u16| Question {
+            subject,
+            partitions: first.into()..end.into(),
+            demand: Demand::at(Consistency::All),
+        };
+        if request.variation == Some(Variation::Occupied) {
+            OccupancyOp::begin(cx, origin, question(Subject::Records, 0, partitions), deadline);
+            return Ok(());
+        }
         let is_by_slot = keys && request.variation == Some(Variation::Contents);
         let (depth, units) =
             if is_by_slot { (Depth::Contents, SLOTS) } else { (Depth::Keys, partitions) };
@@ -111,12 +140,14 @@ impl VerifyClocksOp {
             return VerifyKeysOp::begin(cx, anti_entropy, origin, deadline, depth, from);
         }
         let end = from.0.saturating_add(limit.clamp(1, VERIFIED_MAX)).min(partitions);
+        let id = cx.operations.open();
         let operation = Self {
-            id: cx.operations.open(),
+            id,
             origin,
             deadline,
             next_check: cx.now.mono.plus_ms(POLL_MS),
             polls: 0,
+            survey: Survey::begin(cx, id, question(Subject::Clocks, from.0, end), deadline),
             partitions: (from.0..end)
                 .filter_map(|number| PartitionCheck::new(cx, number, deadline))
                 .collect(),
@@ -139,6 +170,9 @@ impl VerifyClocksOp {
 
     /// Polls every replica that has not yet reported reaching the target.
     fn poll(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.survey.is_some() {
+            return Some(self);
+        }
         self.polls += 1;
         for (index, check) in self.partitions.iter_mut().enumerate() {
             for (replica, asked) in check.replicas.iter_mut().enumerate() {
@@ -191,6 +225,18 @@ impl PartitionCheck {
         let nodes = cx.view.replica_set(partition)?.to_vec();
         let replicas = Collector::of_all(nodes, cx.now.mono, deadline);
         Some(Self { partition, target: PartitionClock::new(), replicas, equal_ms: 0 })
+    }
+
+    fn take_clocks(&mut self, survey: &Survey) {
+        for (node, report) in survey.reports(self.partition.0.into()) {
+            if let Finding::Clock(found) = &report.finding
+                && let Some(index) = self.replicas.index_of(*node)
+            {
+                let (clock, equal_ms) = &**found;
+                self.replicas[index].state = CallState::Answered(clock.clone());
+                self.equal_ms = self.equal_ms.max(*equal_ms);
+            }
+        }
     }
 
     fn standings(&self) -> impl Iterator<Item = Standing> {

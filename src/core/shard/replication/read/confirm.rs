@@ -189,7 +189,8 @@ impl Read {
         {
             return None;
         }
-        let (object, depends_on) = read_settled(cx, partition, self.key(), u32::MAX)?;
+        let full_up_to = super::outline::wanted_bytes(view, &self.request);
+        let (object, depends_on) = read_settled(cx, partition, self.key(), full_up_to)?;
         (!object.has_parts()).then_some((other, object, depends_on))
     }
 

@@ -5,21 +5,27 @@
 //! The sum is exact if every replica has all acknowledged writes. Otherwise the error is at most
 //! what each partition's most up-to-date replica lacks.
 //!
+//! A survey of the nodes comes first. Only the partitions that it leaves open are queried.
+//!
 //! For an upper bound the largest count wins instead. A bound of zero proves that a scan of the
 //! same replicas would find nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::occupancy::OccupancyOp;
 use super::partition_query::PartitionQuery;
+use super::survey::{Question, Survey};
 use crate::api::{Fault, Op, Reply, Request, Variation};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::{
     CallState, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
+use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq, Ticket};
 use crate::shard::replica::Duty;
+use crate::shard::replication::serve::survey::live_keys;
 use crate::shard::view::Demand;
 use crate::time::Mono;
 
@@ -40,8 +46,10 @@ pub(crate) struct CountOp {
     silent: Stragglers,
     /// Partitions being queried. Each answer is a rank and a number of keys; the greatest wins.
     open: BTreeMap<PartitionId, PartitionQuery<(u64, u64)>>,
-    /// The next partition to query; past the last one when all have been started.
-    next: u32,
+    /// The first stage, while it lasts.
+    survey: Option<Survey>,
+    /// The partitions that are still to be queried, the next one last.
+    remaining: Vec<u32>,
     /// The numbers of the partitions that may have keys.
     partitions: Range<u32>,
     sum: u64,
@@ -58,9 +66,7 @@ pub(crate) fn on_count(
     let owned = cx.partitions.able_to(Duty::ServeReads, partition);
     let (count, events, depends_on) = match owned {
         Some(owned) => {
-            let expired = cx.partitions.expiring.expired.count(partition, bucket);
-            let count = cx.table.count(partition, bucket).saturating_sub(expired);
-            (Some(count), owned.clock().events(), owned.newest())
+            (Some(live_keys(cx, partition, bucket)), owned.clock().events(), owned.newest())
         }
         None => (None, 0, Seq(0)),
     };
@@ -71,10 +77,18 @@ impl Operation for CountOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.overdue_at.min(self.deadline)
+        self.survey.as_ref().map_or(self.overdue_at.min(self.deadline), Survey::wake)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        if let Some(mut survey) = self.survey.take() {
+            if !survey.step(cx, event, &mut self.silent) {
+                self.survey = Some(survey);
+                return Some(self);
+            }
+            self.add_surveyed(cx, &survey);
+            return self.advance(cx);
+        }
         match event {
             Event::Answer(by, Message::CountReply { count, events, .. }) => {
                 let partition = PartitionId(u16::try_from(by.request_index).unwrap_or(u16::MAX));
@@ -105,7 +119,8 @@ impl Operation for CountOp {
             }
             Event::RingChange => {
                 // The replica sets may have changed, so count again from the start.
-                (self.id, self.next, self.sum) = (cx.operations.open(), self.partitions.start, 0);
+                (self.id, self.sum) = (cx.operations.open(), 0);
+                self.remaining = self.partitions.clone().rev().collect();
                 self.open.clear();
                 cx.start(self.id, self, Self::advance);
                 return None;
@@ -125,17 +140,27 @@ impl CountOp {
         let Op::Count { bucket } = request.op else { unreachable!("the caller matched a count") };
         cx.view.require_layout()?;
         let partitions = cx.view.partitions_of(bucket);
+        let (origin, demand) = (Origin::Client(ticket), Demand::of_read(request));
+        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let question =
+            Question { subject: Subject::Bucket(bucket), partitions: partitions.clone(), demand };
+        if request.variation == Some(Variation::Occupied) {
+            OccupancyOp::begin(cx, origin, question, deadline);
+            return Ok(());
+        }
+        let id = cx.operations.open();
         let operation = Self {
-            id: cx.operations.open(),
-            origin: Origin::Client(ticket),
+            id,
+            origin,
             bucket,
-            consistency: Demand::of_read(request),
+            consistency: demand,
             is_upper_bound: request.variation == Some(Variation::UpperBound),
-            deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            overdue_at: Patience::AnyReplica(Demand::of_read(request)).ends(cx),
+            deadline,
+            overdue_at: Patience::AnyReplica(demand).ends(cx),
             silent: Stragglers::known(cx),
             open: BTreeMap::new(),
-            next: partitions.start,
+            survey: Survey::begin(cx, id, question, deadline),
+            remaining: partitions.clone().rev().collect(),
             partitions,
             sum: 0,
         };
@@ -143,7 +168,23 @@ impl CountOp {
         Ok(())
     }
 
+    /// Counts the partitions for which a survey has found a quorum.
+    fn add_surveyed(&mut self, cx: &Context<'_>, survey: &Survey) {
+        self.overdue_at = Patience::AnyReplica(self.consistency).ends(cx);
+        self.remaining.retain(|&number| {
+            let Some(reports) = survey.quorum(cx.view, number) else { return true };
+            let answers = reports
+                .iter()
+                .map(|it| (if self.is_upper_bound { 0 } else { it.events }, it.keys()));
+            self.sum += answers.max().map_or(0, |(_, keys)| keys);
+            false
+        });
+    }
+
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.survey.is_some() {
+            return Some(self);
+        }
         let open = self.open.keys().copied().collect();
         self.advance_partitions(cx, open)
     }
@@ -161,15 +202,16 @@ impl CountOp {
                 self.open.remove(partition);
             }
         }
-        while self.open.len() < WINDOW && self.next < self.partitions.end {
-            let Self { next, consistency, ref silent, deadline, .. } = *self;
+        while self.open.len() < WINDOW
+            && let Some(next) = self.remaining.pop()
+        {
+            let Self { consistency, ref silent, deadline, .. } = *self;
             let query = match PartitionQuery::new(cx.view, next, consistency, silent, deadline) {
                 Ok(query) => query,
                 Err(fault) => return cx.abort(self.origin, fault),
             };
             changed.push(query.partition);
             self.open.insert(query.partition, query);
-            self.next += 1;
         }
         for partition in changed {
             while self.open.get(&partition).is_some_and(|query| query.needs_more(cx.view)) {

@@ -37,14 +37,10 @@ impl ReadOp {
             return Some(self);
         }
         sometimes!("a read in flight started again with other replicas");
-        self.id = cx.operations.open();
         self.place.replica_set = now;
         self.durable_on = super::durable_on(cx.view, self.consistency, &now);
-        self.replicas.restart(order::nearest(cx.view, self.quorum(cx.view)));
-        self.known.clear();
-        (self.repairing, self.confirming, self.behind_ms) = (None, None, 0);
-        cx.start(self.id, self, Self::ask_first);
-        None
+        let nodes = order::nearest(cx.view, self.quorum(cx.view));
+        self.restart(cx, nodes)
     }
 
     /// Shows the result, after sending it to the second replica set if the level asks for that.

@@ -6,21 +6,24 @@
 //! replica is hedged once and then bypassed. A read applies no write, so all its failures are
 //! refusals.
 //!
-//! `session.rs` adds the session guarantees.
+//! `session.rs` adds the session guarantees, and `outline.rs` the reads that show no value.
 
 pub(crate) mod confirm;
 pub(crate) mod count;
 mod errors;
 mod joint;
+pub(crate) mod occupancy;
+mod outline;
 mod partition_query;
 mod repair;
 pub(crate) mod scan;
 mod session;
+pub(crate) mod survey;
 
 use bytes::Bytes;
 
 use super::dedup::late_writes::LATE_MS;
-use super::serve::{self, Local, digest};
+use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
@@ -47,6 +50,7 @@ const FULL_UP_TO: u32 = 4 * 1024;
 
 /// A read of one key that waits for answers.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct ReadOp {
     id: OperationId,
     origin: Origin,
@@ -55,6 +59,8 @@ pub(crate) struct ReadOp {
     consistency: Demand,
     /// Whether the client wants the context token.
     context: bool,
+    /// Whether the replicas may leave out the payloads.
+    wants_outlines: bool,
     /// Replicas on which the result must be durable before the reply; 0 except at `strict`.
     durable_on: usize,
     replicas: Collector<Answer>,
@@ -143,13 +149,14 @@ fn begin_avoiding(
     cx.latency.earn_hedge();
     let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
     let wants_context = request.context || pending_write.is_some();
+    let full_up_to = outline::wanted_bytes(cx.view, request);
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
         && cx.partitions.owned(place.partition).is_some()
         && cx.view.serves(place.partition)
         && (durable_on == 0 || cx.view.joint_replicas(place.partition).is_none())
         && let Local::Answer(ReadAnswer::Object(object), depends_on) =
-            serve::read_local(cx, place.partition, key, u32::MAX, wants_context)
+            serve::read_local(cx, place.partition, key, full_up_to, wants_context)
     {
         let (witness, clocks_at) =
             serve::session_clocks(cx, place.partition, key, session.as_deref());
@@ -173,6 +180,7 @@ fn begin_avoiding(
         consistency: Demand::of_read(request),
         context: request.context,
         durable_on,
+        wants_outlines: full_up_to == OUTLINE_ONLY,
         replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
         depends_on: Seq(0),
         repairing: None,
@@ -330,6 +338,7 @@ impl ReadOp {
 
     /// Asks one replica. The local replica is read without a message, unless the key is blocked.
     fn ask(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
+        let full_up_to = if self.wants_outlines { OUTLINE_ONLY } else { full_up_to };
         self.ask_again(cx, request_index, if self.needs_only_dots() { 0 } else { full_up_to });
     }
 
@@ -372,6 +381,9 @@ impl ReadOp {
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.
     fn resolve(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if self.wants_outlines {
+            return self.resolve_outlines(cx);
+        }
         if self.needs_only_dots()
             && let Some(pending_write) = self.pending_write.take()
         {
@@ -386,8 +398,7 @@ impl ReadOp {
             self.consistency.is_strict = true;
             self.durable_on = durable_on(cx.view, self.consistency, &self.place.replica_set);
         }
-        let first =
-            self.replicas.iter().position(|it| matches!(it.answer(), Some(Answer::Object(_))));
+        let first = self.first_object();
         let needs_contexts = self.pending_write.as_ref().is_some_and(|write| {
             write.needs_contexts()
                 || self.replicas.answers().filter_map(object).any(|it| it.ctx.has_pending_markers())
@@ -419,6 +430,21 @@ impl ReadOp {
         self.repair(cx, merged, false)
     }
 
+    /// The request index of the first answer with an object.
+    fn first_object(&self) -> Option<usize> {
+        self.replicas.iter().position(|it| matches!(it.answer(), Some(Answer::Object(_))))
+    }
+
+    /// Discards all answers, also those in flight, and turns to these replicas.
+    fn restart(mut self: Box<Self>, cx: &mut Context<'_>, nodes: Vec<NodeId>) -> Next<Self> {
+        self.id = cx.operations.open();
+        self.replicas.restart(nodes);
+        self.known.clear();
+        (self.repairing, self.confirming, self.behind_ms) = (None, None, 0);
+        cx.start(self.id, self, Self::ask_first);
+        None
+    }
+
     /// Whether an answer has members of a convergent set or hash.
     fn has_members(&self) -> bool {
         let objects = self.replicas.answers().filter_map(object);
@@ -436,6 +462,9 @@ impl ReadOp {
         }
         if self.replicas.is_waiting() {
             return Some(self);
+        }
+        if self.wants_outlines {
+            return self.restart_with_values(cx);
         }
         if self.ask_in_full(cx, usize::MAX) {
             return self.advance(cx);

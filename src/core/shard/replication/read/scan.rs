@@ -4,7 +4,8 @@
 //! continue any cursor, and a key that exists throughout the scan appears exactly once. A page ends
 //! on a token block boundary; the low bits of the cursor identify the cluster. Partitions are
 //! queried in ring order through a window that grows while they turn out to be sparse, so 1,024
-//! nearly empty partitions take only a few round trips.
+//! nearly empty partitions take only a few round trips. If most of this shard's own partitions have
+//! no key of the bucket, a survey of the nodes comes first, and the empty partitions are skipped.
 //!
 //! For each partition, as many replicas answer as the consistency level requires. Their pages are
 //! merged key by key, up to the token that all of them reached. A key missing from a replica's page
@@ -18,13 +19,15 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::partition_query::PartitionQuery;
+use super::survey::{Question, Survey};
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
 use crate::hash::{Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
 use crate::shard::calls::{
-    CallState, Collector, Context, Event, Next, Operation, OperationId, Stragglers,
+    CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
+use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{Message, Origin, PageOf, Ticket, remaining_ms_ceil};
 use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
@@ -33,6 +36,8 @@ use crate::time::Mono;
 const WINDOW_MIN: usize = 4;
 /// Maximum number of partitions queried at once.
 const WINDOW_MAX: usize = 256;
+/// The partitions from which a shard estimates how sparse a bucket is.
+const SAMPLE_PARTITIONS: usize = 16;
 
 /// A scan page that is waiting for replicas.
 #[derive(Debug)]
@@ -44,10 +49,16 @@ pub(crate) struct ScanOp {
     cluster_tag: u64,
     conflicts: bool,
     lists_expired: bool,
+    /// Whether the reply has the siblings of each key, although `scan` may ask for no payloads.
+    shows_siblings: bool,
     consistency: Demand,
     limit: usize,
     deadline: Mono,
     silent: Stragglers,
+    /// The first stage, while it lasts.
+    survey: Option<Survey>,
+    /// The partitions that the survey has found empty, in order.
+    empty: Vec<u32>,
     /// Partitions being queried, in ring order.
     ranges: VecDeque<Range>,
     /// The next partition to query; past the last one when all have been started.
@@ -85,11 +96,22 @@ impl Operation for ScanOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
+        if let Some(survey) = &self.survey {
+            return survey.wake();
+        }
         let all = self.ranges.iter().map(|range| &range.query.replicas);
         all.filter(|it| it.has_candidates()).map(Collector::wake).fold(self.deadline, Mono::min)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        if let Some(survey) = &mut self.survey {
+            if !survey.step(cx, event, &mut self.silent) {
+                return Some(self);
+            }
+            self.empty = survey.empty_partitions(cx.view);
+            self.survey = None;
+            return self.advance(cx);
+        }
         match event {
             Event::Answer(by, Message::PageReply { items, known, next, refusal, .. }) => {
                 let page =
@@ -160,6 +182,10 @@ impl ScanOp {
         let consistency = if conflicts { consistency.one() } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let used = used.unwrap_or_else(|| cx.view.partitions_of(scan.bucket));
+        let shows_siblings = scan.values;
+        // The type of a convergent value follows from its parts.
+        scan.values &= request.variation != Some(Variation::WithoutValues)
+            || cx.view.is_convergent(scan.bucket);
         let operation = Self {
             id: cx.operations.open(),
             origin,
@@ -170,6 +196,9 @@ impl ScanOp {
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
             silent: Stragglers::known(cx),
+            shows_siblings,
+            survey: None,
+            empty: Vec::new(),
             ranges: VecDeque::new(),
             next: used.start.max(scan.cursor.partition(partitions).0.into()),
             end: used.end,
@@ -181,8 +210,30 @@ impl ScanOp {
             reached: scan.cursor,
             scan,
         };
-        cx.start(operation.id, Box::new(operation), Self::advance);
+        cx.start(operation.id, Box::new(operation), Self::ask_first);
         Ok(())
+    }
+
+    /// Begins with a survey if the bucket seems sparse, and a silent node would leave time to scan.
+    fn ask_first(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let bucket = self.scan.bucket;
+        let (mut sampled, mut occupied) = (0_usize, 0);
+        for owned in cx.partitions.iter().take(SAMPLE_PARTITIONS) {
+            sampled += 1;
+            occupied += usize::from(cx.table.count(owned.id(), bucket) > 0);
+        }
+        if 2 * occupied <= sampled
+            && Patience::AnyReplica(self.consistency).ends(cx) < self.deadline
+        {
+            // Twice as many partitions as should fill the page.
+            let width = (2 * self.limit * sampled).checked_div(occupied);
+            let width = width.and_then(|it| u32::try_from(it).ok()).unwrap_or(self.end);
+            let (subject, demand) = (Subject::Bucket(bucket), self.consistency);
+            let partitions = self.next..self.end.min(self.next + width);
+            let question = Question { subject, partitions, demand };
+            self.survey = Survey::begin(cx, self.id, question, self.deadline);
+        }
+        if self.survey.is_some() { Some(self) } else { self.advance(cx) }
     }
 
     /// Asks additional replicas in place of silent ones.
@@ -214,7 +265,7 @@ impl ScanOp {
                 while self.ranges[index].query.needs_more(cx.view) && self.ask_one(cx, index) {}
             }
             let Some(Range { query, .. }) = self.ranges.front() else {
-                // The cursor may have been beyond the partition of a single-partition bucket.
+                // The remaining partitions are empty, or the bucket does not use them.
                 self.reached = DONE;
                 return self.finish(cx, None);
             };
@@ -234,6 +285,10 @@ impl ScanOp {
     /// Opens partitions until the window is full.
     fn open_ranges(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
         while self.ranges.len() < self.window && self.next < self.end {
+            if self.empty.binary_search(&self.next).is_ok() {
+                self.next += 1;
+                continue;
+            }
             let query = PartitionQuery::new(
                 cx.view,
                 self.next,
@@ -338,7 +393,7 @@ impl ScanOp {
     }
 
     fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
-        let values = self.scan.values;
+        let values = self.shows_siblings;
         let item = |(key, object): (Key, Object)| {
             let merge = if object.entries.len() > 1 { view.merge_rule(&key) } else { None };
             let read = values.then(|| Read::of(super::shown(&object), merge));

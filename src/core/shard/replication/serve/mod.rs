@@ -5,6 +5,7 @@
 //! `Unknown` to every read.
 
 pub(crate) mod range_read;
+pub(crate) mod survey;
 
 use sha2::{Digest, Sha256};
 
@@ -17,6 +18,7 @@ use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::loader::fetch_outline;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{Message, Nack, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq, Witness};
 use crate::shard::replica::partition::undo::has_head;
@@ -25,6 +27,9 @@ use crate::shard::replica::{Condition, Duty, Partition, Record, Records, Table, 
 /// The limit on undurable bytes above which replicated writes are refused. It is twice the limit
 /// for client writes, so a node that applies backpressure to clients still serves its peers.
 pub(crate) const REPLICATED_BYTES_MAX: usize = 2 * UNDURABLE_BYTES_MAX;
+
+/// The `full_up_to` of a read that needs only the type and the expiry of a key.
+pub(crate) const OUTLINE_ONLY: u32 = 1;
 
 /// The result of reading a key from the local replica.
 #[derive(Debug)]
@@ -282,7 +287,12 @@ pub(crate) fn read_local(
         let object = owned.filled(key.token, Object::of_event(dot));
         return Local::Answer(ReadAnswer::Object(object), owned.newest());
     }
-    let (lookup, depends_on) = fetch(cx.table, cx.queues, key);
+    // A caller that wants neither a value nor a context only compares the dots.
+    let (lookup, depends_on) = if full_up_to == OUTLINE_ONLY || full_up_to == 0 && !wants_context {
+        fetch_outline(cx.table, cx.queues, key, outline_suffices)
+    } else {
+        fetch(cx.table, cx.queues, key)
+    };
     let mut stored = match lookup {
         Fetch::Found(object) => object,
         Fetch::Corrupt => {
@@ -301,16 +311,24 @@ pub(crate) fn read_local(
     if !wants_context && stored.entries.len() == 1 {
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
     }
-    if full_up_to == 0 {
+    if full_up_to == 0 || full_up_to == OUTLINE_ONLY && outline_suffices(&stored) {
         stored.entries.iter_mut().for_each(|entry| entry.shorten(cx.view.has_level_5()));
     }
     let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
-    let answer = if full_up_to == 0 || u32::try_from(bytes).is_ok_and(|it| it <= full_up_to) {
+    let fits = u32::try_from(bytes).is_ok_and(|it| it <= full_up_to);
+    let answer = if fits || full_up_to <= OUTLINE_ONLY {
         ReadAnswer::Object(owned.filled(key.token, stored))
     } else {
         ReadAnswer::Digest(digest(stored.dots()))
     };
     Local::Answer(answer, depends_on)
+}
+
+/// Whether the type and the expiry that a read shows are the same without the payloads. Which
+/// sibling outlasts an expired one depends on whether their values are equal.
+fn outline_suffices(object: &Object) -> bool {
+    !object.has_parts()
+        && object.entries.windows(2).all(|pair| pair[0].expiry_ms == pair[1].expiry_ms)
 }
 
 /// Whether these items may be merged here now.

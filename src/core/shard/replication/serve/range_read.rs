@@ -1,6 +1,7 @@
 //! Range reads on one replica: a background job builds a page record by record.
 //!
 //! The index holds no names, so a page reads every record of its bucket and filters afterwards.
+//! Large values have records of their own, which a listing of names leaves alone.
 //! Cold records are fetched a few at a time while other inputs and pages proceed. A page ends on a
 //! token boundary: when it is full, when it has examined enough records that it should report
 //! progress, or at the end of the partition.
@@ -336,10 +337,15 @@ impl Pages {
                 index += 1;
                 continue;
             }
-            let (read, depends_on) = cx.loader.read(cx.table, entry, Reader::RangeReads);
+            let (read, depends_on) = if page.filter.lists_names() {
+                cx.table.read_outline(entry)
+            } else {
+                cx.table.read(entry)
+            };
             page.depends_on = page.depends_on.max(depends_on);
             let state = match read {
                 Some((_, Lookup::Cold)) => {
+                    cx.loader.wait(Reader::RangeReads, token);
                     let waiting = self.cold.entry(token).or_default();
                     if waiting.last() != Some(&id) {
                         waiting.push(id);
@@ -456,6 +462,11 @@ impl Filter {
             && key.bytes.starts_with(&self.scan.prefix)
             && self.glob.as_ref().is_none_or(|glob| glob.matches(&key.bytes))
             && (self.of == PageOf::Bucket || !object.has_parts() && object.visible().len() > 1)
+    }
+
+    /// Whether the page is for a scan that needs no values.
+    fn lists_names(&self) -> bool {
+        self.of == PageOf::Bucket && !self.scan.values
     }
 
     /// Whether the page is for a replica comparison.

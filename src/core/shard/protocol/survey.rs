@@ -1,0 +1,86 @@
+//! The message that asks a shard about many partitions at once (`replication/read/survey.rs`).
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::message::{CallId, Message, Route};
+use crate::causality::PartitionClock;
+use crate::hash::{BucketId, PartitionId};
+
+/// A question about the partitions of a shard, or its answer. Sent from feature level 5 on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyMessage {
+    pub(crate) call: CallId,
+    pub(crate) body: Body,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Body {
+    /// If the node has no shard with this number, it answers without reports.
+    Ask { shard: u16, partitions: Range<u32>, subject: Subject },
+    /// A report on each partition that the shard can serve, and how many shards its node has.
+    Answer { reports: Vec<Report>, shards: u16 },
+}
+
+/// What a survey is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Subject {
+    Bucket(BucketId),
+    /// The records of all buckets.
+    Records,
+    Clocks,
+}
+
+/// What one replica says about one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) partition: PartitionId,
+    /// The number of events in its clock.
+    pub(crate) events: u64,
+    /// Whether it has a vote that may stand in for an acknowledged write.
+    pub(crate) is_in_doubt: bool,
+    pub(crate) finding: Finding,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Finding {
+    /// The replica has no key of the subject, not even an expired or a corrupt one.
+    Empty,
+    /// The number of live keys in the bucket, which may be 0.
+    Keys(u64),
+    /// It has at least one record.
+    Records,
+    /// Its clock, and when it last found all other replicas equal.
+    Clock(Box<(PartitionClock, u64)>),
+}
+
+impl SurveyMessage {
+    pub(crate) fn route(&self) -> Route {
+        match self.body {
+            Body::Ask { shard, .. } => Route::Partition(PartitionId(shard)),
+            Body::Answer { .. } => Route::Shard(self.call.shard()),
+        }
+    }
+
+    pub(crate) fn answered_call(&self) -> Option<CallId> {
+        matches!(self.body, Body::Answer { .. }).then_some(self.call)
+    }
+}
+
+impl Body {
+    pub(crate) fn into_message(self, call: CallId) -> Message {
+        Message::Survey(Box::new(SurveyMessage { call, body: self }))
+    }
+}
+
+impl Report {
+    /// The live keys of the bucket.
+    pub(crate) fn keys(&self) -> u64 {
+        if let Finding::Keys(keys) = self.finding { keys } else { 0 }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.finding == Finding::Empty
+    }
+}

@@ -1,0 +1,53 @@
+//! The replica side of a survey. It is answered from memory, in one step.
+
+use crate::causality::NodeId;
+use crate::hash::{BucketId, PartitionId};
+use crate::shard::calls::Context;
+use crate::shard::protocol::Seq;
+use crate::shard::protocol::survey::{Body, Finding, Report, Subject, SurveyMessage};
+use crate::shard::replica::{Duty, has_records};
+use crate::shard::replication::AntiEntropy;
+
+/// Reports on the partitions in question that this shard can serve.
+pub(crate) fn on_request(
+    cx: &mut Context<'_>,
+    anti_entropy: &AntiEntropy,
+    from: NodeId,
+    message: &SurveyMessage,
+) {
+    let Body::Ask { shard, ref partitions, subject } = message.body else { return };
+    let ring_size = cx.view.layout().map_or(1, |layout| layout.partitions);
+    let duty = if subject == Subject::Clocks { Duty::BeSource } else { Duty::ServeReads };
+    let (mut reports, mut depends_on) = (Vec::new(), Seq(0));
+    for owned in cx.partitions.iter() {
+        let partition = owned.id();
+        if shard != cx.id.0 || !partitions.contains(&partition.0.into()) || !owned.may(duty) {
+            continue;
+        }
+        let tokens = partition.tokens(ring_size);
+        let finding = match subject {
+            Subject::Bucket(bucket)
+                if cx.table.count(partition, bucket) > 0 || cx.table.has_lost_records(tokens) =>
+            {
+                Finding::Keys(live_keys(cx, partition, bucket))
+            }
+            Subject::Records if has_records(cx.table, tokens) => Finding::Records,
+            Subject::Bucket(_) | Subject::Records => Finding::Empty,
+            Subject::Clocks => {
+                let equal_ms = anti_entropy.equal_ms(cx.view, partition);
+                Finding::Clock(Box::new((owned.clock().clone(), equal_ms)))
+            }
+        };
+        let (events, is_in_doubt) = (owned.clock().events(), owned.doubt.concerns(owned, None));
+        reports.push(Report { partition, events, is_in_doubt, finding });
+        depends_on = depends_on.max(owned.newest());
+    }
+    let answer = Body::Answer { reports, shards: cx.partitions.shards() };
+    cx.send(depends_on, from, answer.into_message(message.call));
+}
+
+/// This replica's number of keys, without those that are known to have expired.
+pub(crate) fn live_keys(cx: &Context<'_>, partition: PartitionId, bucket: BucketId) -> u64 {
+    let expired = cx.partitions.expiring.expired.count(partition, bucket);
+    cx.table.count(partition, bucket).saturating_sub(expired)
+}
