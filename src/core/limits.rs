@@ -358,7 +358,7 @@ pub const INBOX_INPUTS_MAX: usize = 8_192;
 /// Bytes that wait at a shard before connections stop being read.
 pub const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes put by one shard that are not yet durable. Plain writes wait from three quarters of it,
-/// and are refused above it if the disk hangs.
+/// or an eighth of the shard's memory, and are refused above it if the disk hangs.
 pub const UNDURABLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of plain writes that wait for the disk at one shard, capped at a quarter of its memory.
 /// More may be refused with `overloaded`.

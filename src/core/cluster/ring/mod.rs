@@ -70,6 +70,10 @@
 //! (`layout/placement.rs`), and from feature level 5 on nobody waits for them to catch up
 //! (`shard/replication/ring/coverage.rs`). Other changes do fill them, which `room.rs` checks.
 //!
+//! An old owner deletes nothing before the change settles. In the joint stage its copy serves
+//! reads and is what a cancellation returns to. In the moved stage it still counts towards writes,
+//! for coordinators that read from the old set. A clock without its keys would read as deletes.
+//!
 //! # Dead nodes
 //!
 //! A node counts as dead if the member that takes the command cannot reach it. It loses its vote at

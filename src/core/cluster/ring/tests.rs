@@ -98,7 +98,7 @@ fn every_sequence_of_steps_leaves_a_valid_layout() {
                     layout.queue_departure(some, departure, 0);
                 }
                 3 if members.len() > 1 => layout.force_out(&BTreeSet::from([some]), 0),
-                4 if layout.stage() != Some(super::Stage::Moved) => layout.cancel(0),
+                4 if layout.stage() != Some(Stage::Moved) => layout.cancel(0),
                 5 if !layout.is_changing() => {
                     layout.extension.ring.replicas = Some(random.random_range(1..=5));
                 }

@@ -122,7 +122,13 @@ impl Context<'_> {
     #[inline]
     pub(crate) fn has_backlog_above(&self, limit: usize) -> bool {
         let bytes = self.table.undurable_bytes();
-        bytes > limit || bytes > self.memory.undurable_bytes() && self.is(Condition::Stalled)
+        bytes > limit || bytes > self.memory.undurable_bytes() && self.hangs_with(1)
+    }
+
+    /// Whether the disk hangs, and undurable puts take more than so many times that share.
+    pub(crate) fn hangs_with(&self, shares: usize) -> bool {
+        self.is(Condition::Stalled)
+            && self.table.undurable_bytes() / shares > self.memory.undurable_bytes()
     }
 
     /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.

@@ -234,8 +234,7 @@ impl Follower {
             acceptor.accept(env, vote);
         }
         // The leader need not send the entry again once the disk has caught up.
-        env.is_stalled |=
-            self.offered.is_some() && env.cx.table.undurable_bytes() > REPLICATED_BYTES_MAX;
+        env.is_stalled |= self.offered.is_some() && is_disk_behind(env);
     }
 
     fn advance_check(&mut self, env: &mut Env<'_, '_>) {
@@ -357,9 +356,14 @@ fn fetch_missing(env: &mut Env<'_, '_>, key: &Key, known: &[Dot]) -> Fetch<Objec
     fetched
 }
 
+/// Votes get twice the memory of plain writes, which must not crowd them out.
+fn is_disk_behind(env: &Env<'_, '_>) -> bool {
+    env.cx.table.undurable_bytes() > REPLICATED_BYTES_MAX || env.cx.hangs_with(2)
+}
+
 fn has_room(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
     let fits = || !env.is_full() && reported_headroom(env).is_none_or(|bytes| entry.fits(bytes));
-    env.cx.table.undurable_bytes() <= REPLICATED_BYTES_MAX && (!entry.adds || fits())
+    !is_disk_behind(env) && (!entry.adds || fits())
 }
 
 /// Whether a replica that is short of space may still accept an entry. One that does not fit on the

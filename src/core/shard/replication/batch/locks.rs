@@ -141,7 +141,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
                     return Err(cx.view.fault_of(Nack::NotOwner));
                 }
             }
-            if cx.is_disk_overrun(REPLICATED_BYTES_MAX) {
+            if cx.is_disk_overrun(REPLICATED_BYTES_MAX) || cx.hangs_with(1) {
                 return too_much();
             }
             // The removal of a convergent member comes with the members that stay.

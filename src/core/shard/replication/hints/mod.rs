@@ -415,7 +415,7 @@ impl Hints {
         if self.memory_bytes() >= cx.memory.hint_bytes() {
             return Err(Nack::HintsFull);
         }
-        let is_busy = cx.table.undurable_bytes() > REPLICATED_BYTES_MAX;
+        let is_busy = cx.has_backlog_above(REPLICATED_BYTES_MAX);
         if is_busy || cx.is(Condition::MemoryFull) {
             return Err(Nack::Overloaded);
         }
