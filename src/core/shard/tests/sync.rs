@@ -133,6 +133,18 @@ fn writes_missing_from_the_dot_log_are_found_by_comparing_keys() {
     }
 }
 
+#[test]
+fn a_key_comparison_reads_each_differing_key_once() {
+    let keys = keys(40);
+    let mut world = world_in_which_a_node_missed(&keys, |world, key| {
+        world.call(0, put(key, "new", WriteContext::Known));
+    });
+    world.sent.clear();
+    restart_all(&mut world);
+    assert_eq!(world.sent["read"], 40);
+    check_equal(&mut world, &keys);
+}
+
 /// A client read a value on one side of a network partition and deleted it on the other, where it
 /// was unknown. After all dot logs were lost, the clocks showed the delete as seen here, and the
 /// value survived (random seed 9100).

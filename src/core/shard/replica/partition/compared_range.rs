@@ -25,7 +25,7 @@ pub(crate) struct Comparison {
     is_done: bool,
     /// Keys written since the current range was listed.
     touched: BTreeSet<Key>,
-    /// Keys that the comparison itself is about to write, straight from a listing.
+    /// Keys that the comparison itself is about to write.
     copied: BTreeSet<Key>,
 }
 

@@ -598,6 +598,10 @@ impl KeyCompareOp {
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
         self.is_claimed |= !object.entries.is_empty();
+        let owned = cx.partitions.owned_mut(self.partition);
+        if let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) {
+            comparison.expect_copy(&key);
+        }
         // This replica may have passed on a version that the repair removes, or another one may
         // still hold it. With its dot named, the removal becomes an event, which anti-entropy
         // spreads.
