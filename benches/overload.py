@@ -336,12 +336,14 @@ def main() -> None:
     parser.add_argument(
         "--coordinators", type=int, choices=(1, 2, 3), default=3, help="nodes that get commands"
     )
+    parser.add_argument("--shards", type=int, default=1, help="of each node")
     parser.add_argument("--check", action="store_true", help="fail if a count is too high")
     options, failures = parser.parse_args(), []
     print("|", " | ".join(COLUMNS), "|")
     print("| --- " * len(COLUMNS) + "|")
     for cores in options.cores or (1, 0.25):
-        with temporary_nodes(3, "--shards", 1, binary=options.binary, is_plain=True) as nodes:
+        flags = ("--shards", options.shards)
+        with temporary_nodes(3, *flags, binary=options.binary, is_plain=True) as nodes:
             for node in nodes:
                 node.flags += ["--http-port", node.http_port]
             form(nodes)

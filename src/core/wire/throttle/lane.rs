@@ -1,8 +1,8 @@
 //! The requests of one class that are in flight, and the senders that wait to add to them.
 //!
 //! A request starts if the window is not full yet, and light and heavy senders may each use a
-//! quarter of it whatever the other kind holds. A large write must also fit: at least half of it
-//! beside other heavy requests, and all of it alone, unless it has the overdraft (`overdraft.rs`).
+//! quarter of it whatever the other kind holds. At least half of a large write must fit beside
+//! other heavy requests, and it may need a lease from the node (`overdraft.rs`).
 //!
 //! A request that takes several times the target latency is *stuck*, as behind a dead peer. Stuck
 //! requests count fully against further ones of their routes, but take at most half of the window
@@ -85,7 +85,7 @@ impl Lane {
             class,
             window: Window::new(class),
             shards,
-            claim: Claim::None,
+            claim: Claim::default(),
             light: Senders::default(),
             heavy: Senders::default(),
             started: VecDeque::new(),
@@ -144,31 +144,37 @@ impl Lane {
     #[inline]
     pub(super) fn fits(&self, demand: &Demand, now: Mono) -> bool {
         !demand.is_large()
-            || match self.heavy.moving.units {
-                0 => self.claim == Claim::Granted || !self.overdraws(demand, now),
-                units => units + demand.units() / 2 <= self.large_units_max(now),
-            }
+            || self.fits_window(demand, now)
+                && (self.claim.is_granted || !self.overdraws(demand, now))
     }
 
     /// Whether the next heavy sender needs the overdraft, and could start with it.
     pub(super) fn wants_overdraft(&self, now: Mono) -> bool {
-        self.heavy.moving.units == 0
-            && self.heavy.queue.front().is_some_and(|waiter| {
-                self.overdraws(&waiter.demand, now) && self.has_room_for(&waiter.demand, now)
-            })
+        self.heavy.queue.front().is_some_and(|Waiter { demand, .. }| {
+            self.overdraws(demand, now)
+                && self.fits_window(demand, now)
+                && self.has_room_for(demand, now)
+        })
+    }
+
+    fn fits_window(&self, demand: &Demand, now: Mono) -> bool {
+        let units = self.heavy.moving.units;
+        units == 0 || units + demand.units() / 2 <= self.large_units_max(now)
     }
 
     fn overdraws(&self, demand: &Demand, now: Mono) -> bool {
-        self.shards > 1 && demand.is_large() && demand.units() > self.large_units_max(now)
+        let limit = || self.proven_limit(now).unwrap_or_else(|| self.window.first_units());
+        self.shards > 1 && demand.is_large() && demand.units() * self.shards > limit()
     }
 
     /// The first size of a window is a guess for the whole node.
     fn large_units_max(&self, now: Mono) -> u64 {
-        if self.window.is_measured() && self.idle_at.is_none_or(|at| now < at) {
-            self.window.limit(now)
-        } else {
-            self.window.first_units() / self.shards
-        }
+        self.proven_limit(now).unwrap_or_else(|| self.window.first_units() / self.shards)
+    }
+
+    fn proven_limit(&self, now: Mono) -> Option<u64> {
+        let is_proven = self.window.is_measured() && self.idle_at.is_none_or(|at| now < at);
+        is_proven.then(|| self.window.limit(now))
     }
 
     /// Whether a request would only wait for others to time out, and then time out itself.
@@ -190,8 +196,8 @@ impl Lane {
         self.started.push_back(Some(Started { demand, at: now, load: self.moving().units }));
         let number = self.next;
         self.next = number.wrapping_add(1);
-        if self.claim == Claim::Granted && demand.is_large() {
-            self.claim = Claim::Used(number);
+        if self.claim.is_granted && demand.is_large() {
+            self.claim.take_lease(number);
         }
         number
     }
@@ -199,14 +205,12 @@ impl Lane {
     pub(super) fn finish(&mut self, number: u32, now: Mono, reply: &Reply) {
         let load_before = self.moving().units;
         let Started { demand, at, load } = self.remove(number);
-        if self.claim == Claim::Used(number) {
-            self.claim = Claim::Spent;
-        }
         if self.started.is_empty() && self.stuck.is_empty() {
             self.idle_at = Some(now.plus_ms(IDLE_MS));
         }
         let mut latency_us = now.0.saturating_sub(at.0);
         let is_success = !matches!(reply, Reply::Fault(_));
+        self.claim.on_reply(number, is_success);
         if is_success {
             self.last_success = now;
             if latency_us <= self.window.target_us() {

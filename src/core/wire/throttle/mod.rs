@@ -3,7 +3,7 @@
 //! * `demand` gives each request a class and a weight.
 //! * `window` sizes the work that a class may have in flight, from its latency.
 //! * `lane` accounts for that work, and sets aside requests that are stuck.
-//! * `overdraft` lets one shard at a time start a write that exceeds its window.
+//! * `overdraft` limits the large writes of all shards of a node together.
 //! * This file queues the senders that find no room, and gives them turns.
 //!
 //! A sender is a connection or an HTTP request. It waits with at most one request, whose timeout
@@ -28,7 +28,6 @@ use crate::time::{Mono, Now};
 pub use demand::Demand;
 use demand::{Class, Kind};
 use lane::Lane;
-use overdraft::Claim;
 pub use overdraft::Overdrafts;
 
 /// The interval at which all waiting senders are looked at, in milliseconds.
@@ -214,11 +213,10 @@ impl Throttle {
     ) -> Vec<ShardId> {
         let mut woken = Vec::new();
         for (lane, overdraft) in self.lanes.iter_mut().zip(&mut node.0) {
-            let before = overdraft.holder();
-            lane.claim = overdraft.update(shard, lane.claim, lane.wants_overdraft(now), now);
-            woken.extend(overdraft.holder().filter(|&it| it != shard && Some(it) != before));
+            let is_wanted = lane.wants_overdraft(now);
+            overdraft.update((shard, &mut lane.claim), is_wanted, now, &mut woken);
         }
-        self.has_claim = self.lanes.iter().any(|lane| lane.claim != Claim::None);
+        self.has_claim = self.lanes.iter().any(|lane| lane.claim.is_active());
         woken
     }
 

@@ -255,9 +255,11 @@ fn a_long_pipeline_is_refused_once_its_first_commands_have_timed_out() {
 
 #[test]
 fn the_shards_of_a_slow_node_take_turns_with_large_writes() {
-    let mut model = Model::new(200_000, 1_000).with_large_writers(16);
-    model.expect(30_000, 90, 1_500);
-    assert!(model.done().iter().all(|&done| done > 1), "{:?}", model.done());
+    for (shards, cost_us) in [(4, 200_000), (8, 100_000), (16, 200_000)] {
+        let mut model = Model::new(cost_us, 1_000).with_large_writers(shards);
+        model.expect(20_000, 90, 1_000);
+        assert!(model.done().iter().all(|&done| done > 1), "{:?}", model.done());
+    }
 }
 
 #[test]
