@@ -155,6 +155,18 @@ fn a_transaction_that_reads_one_key_is_strict_at_quorum_and_keeps_other_levels()
 }
 
 #[test]
+fn a_write_that_has_not_been_submitted_begins_the_run_of_those_behind_it() {
+    let mut driver = on_single_node();
+    Arc::make_mut(driver.view.layout.as_mut().unwrap()).feature_level = 4;
+    driver.send("RPUSH a 1|RPUSH a 2|RPUSH a 3");
+    assert!(driver.pipeline.may_extend_run());
+    driver.send("RPUSH b 1");
+    assert!(!driver.pipeline.may_extend_run());
+    assert_eq!(driver.running(), [0, 3]);
+    assert_eq!(driver.pipeline.runs[&0].len(), 3);
+}
+
+#[test]
 fn blind_writes_of_one_key_run_together_on_a_single_node() {
     let waves = on_single_node().waves("SET a 1|SET a 2 EX 9|SET a 3 GET|SET a 4|SET a 5|GET a");
     assert_eq!(waves, [vec![0, 1], vec![2], vec![3, 4], vec![5]]);

@@ -190,3 +190,58 @@ fn digest_of(chunk: &Object) -> u64 {
     }
     u64::from_le_bytes(*hasher.finalize().first_chunk().expect("a digest has 32 bytes"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::convergent::chunks::chunk_key;
+    use crate::api::convergent::entries::Part;
+    use crate::api::convergent::spans::extend_span;
+    use crate::causality::{Actor, Entry};
+    use crate::time::Hlc;
+
+    fn member(seq: u64) -> Entry {
+        let entry = Entry::register(Dot { actor: Actor(1), seq }, Hlc(1), Bytes::new());
+        Entry { tag: Part::Member.tag(), path: seq.to_string().into(), ..entry }
+    }
+
+    /// A head whose only span holds these members.
+    fn head(first: u64, last: u64) -> Object {
+        let mut head = Object::default();
+        extend_span(&mut head.entries, member(first - 1), Kind::Set, member(last).dot);
+        head.ctx.raise_to(member(last).dot);
+        head
+    }
+
+    #[test]
+    fn a_count_reads_only_what_has_changed_and_follows_the_head() {
+        let (key, mut counts) = (Key::plain("tags"), MemberCounts::default());
+        let mut stored: BTreeMap<u16, Object> = BTreeMap::new();
+        counts.keep(Box::new(MemberCount::new(&key, Vec::new())), 0);
+        let steps = [
+            (2..10, head(2, 9), (8, 8)),
+            (10..11, head(2, 10), (9, 1)),
+            (11..11, head(2, 10), (9, 0)),
+            (21..22, head(21, 21), (1, 10)),
+        ];
+        for (added, head, expected) in steps {
+            for entry in added.map(member) {
+                counts.on_put(chunk_token(&key, chunk_of(&entry.path)));
+                stored.entry(chunk_of(&entry.path)).or_default().entries.push(entry);
+            }
+            let (mut count, mut reads) = (counts.take(&key).unwrap(), 0);
+            assert_eq!(counts.memory_bytes(), 0);
+            let summary = (0..9).find_map(|_| {
+                let read = count.wanted(3);
+                let chunks = read.iter().map(|it| (chunk_key(&key, *it), stored[it].clone()));
+                count.update(&head, &read, chunks.collect());
+                reads += read.len();
+                count.result().ok()
+            });
+            assert_eq!((summary.unwrap().members, reads), expected);
+            counts.keep(count, 0);
+        }
+        counts.keep(Box::new(MemberCount::new(&Key::plain("other"), Vec::new())), 0);
+        assert!(counts.take(&key).is_none(), "only the last one exceeds the budget");
+    }
+}
