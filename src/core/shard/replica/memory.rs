@@ -36,7 +36,7 @@ pub(crate) struct MemoryBudget(pub(crate) usize);
 pub(crate) struct MemoryUse {
     /// The purge schedule of the keys with a TTL.
     pub(crate) schedule: usize,
-    /// Request ids, results for retries, cached scripts and pages, the journal and the list of hints.
+    /// Request ids, results for retries, caches, the journal and the list of hints.
     pub(crate) remembered: usize,
     /// The writes that wait for the disk.
     pub(crate) queued: usize,
