@@ -436,6 +436,8 @@ bugs! {
     CachedRotTakenForAbsent = "cached-rot-taken-for-absent",
     /// A node starts every request at once, however many are in flight. OL1.
     AdmissionUnlimited = "admission-unlimited",
+    /// A subscription is confirmed while other nodes still believe that its node has none. U2.
+    SubscriptionNotAnnounced = "subscription-not-announced",
 }
 
 /// A bug of either list.

@@ -213,6 +213,12 @@ impl Worker {
         self.shard.change_subscription(subscriber, change);
     }
 
+    /// How many of the [`Change::Subscribe`] so far the other nodes know. A connection's output
+    /// must be held back until that includes its own.
+    pub fn announced_subscriptions(&self) -> u64 {
+        self.shard.announced_subscriptions()
+    }
+
     /// Takes the published messages for the shard's subscribers. Call it after every turn.
     pub fn take_deliveries(&mut self) -> Vec<Delivery> {
         self.shard.take_deliveries()

@@ -41,6 +41,12 @@ pub(super) struct PubSub {
     pub(super) connections: Range<usize>,
     /// When each connection's subscription was confirmed.
     subscribed: BTreeMap<usize, u64>,
+    /// The connections that wait for their confirmation, behind which their messages are queued.
+    subscribing: BTreeSet<usize>,
+    /// The times at which such a connection was closed.
+    abandoned_us: Vec<u64>,
+    /// The messages that have reached fewer subscribers than counted, with time and count.
+    awaited: BTreeMap<u64, (u64, u64)>,
     /// The messages that subscribers may get, each with the connections and sessions that did.
     receivers: BTreeMap<u64, BTreeSet<(usize, u64)>>,
     last_message: u64,
@@ -63,7 +69,10 @@ impl PubSub {
         let [Reply::Text(kind), .., last] = items else { return };
         if kind.ends_with("subscribe") {
             // The subscription to the events comes first.
-            self.subscribed.extend((last.number() == Some(2)).then_some((client, io.env.now_us)));
+            if last.number() == Some(2) {
+                self.subscribing.remove(&client);
+                self.subscribed.insert(client, io.env.now_us);
+            }
             return;
         }
         if let [_, _, Reply::Text(channel), Reply::Text(event)] = items
@@ -114,11 +123,28 @@ impl PubSub {
         }
     }
 
+    /// Checks that messages reach as many subscribers as were counted.
+    fn check_counts(&mut self, io: &mut Io<'_>) {
+        self.awaited.retain(|message, &mut (sent_us, count)| {
+            let received = self.receivers.get(message).map_or(0, BTreeSet::len);
+            let abandoned = self.abandoned_us.iter().filter(|&&at| at >= sent_us).count();
+            let missing = count.saturating_sub((received + abandoned) as u64);
+            let may_arrive = missing <= self.subscribing.len() as u64;
+            if !may_arrive {
+                let text =
+                    format!("message {message} was counted {count} times and reached {received}");
+                io.truth.violate(DELIVERED, text);
+            }
+            missing > 0 && may_arrive
+        });
+    }
+
     fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
+        self.awaited.insert(self.last_message, (sent_us, count));
+        self.check_counts(io);
         io.truth.sample_health(io.env, io.hosts);
         let Self { subscribed, receivers, last_message, .. } = &*self;
         let receivers = receivers.get(last_message);
-        let received = receivers.map_or(0, BTreeSet::len) as u64;
         let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
         io.env.books.check("U2");
         let has_missed = |(&client, &since_us): (&usize, &u64)| {
@@ -127,7 +153,7 @@ impl PubSub {
                 && io.is_connected(client)
                 && receivers.is_some_and(|it| !it.contains(&connection))
         };
-        if received < count || is_calm && subscribed.iter().any(has_missed) {
+        if is_calm && subscribed.iter().any(has_missed) {
             let text = format!(
                 "message {last_message} was counted {count} times and reached {receivers:?}, of \
                  the subscribers {subscribed:?}"
@@ -152,6 +178,7 @@ impl ClientFamily for PubSub {
             }
         }
         self.check_events(io);
+        self.check_counts(io);
         let Some((sent_us, has_count)) = self.pending else { return };
         let poll = io.poll_resp(publisher);
         let has_failed = match &poll {
@@ -181,11 +208,14 @@ impl ClientFamily for PubSub {
         for client in clients {
             if !io.is_connected(client) || random.random_range(0..50) == 0 {
                 self.subscribed.remove(&client);
+                self.abandoned_us.extend(self.subscribing.remove(&client).then_some(io.env.now_us));
                 io.hang_up(client);
                 let command = if random.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE n*s" };
                 let via = random.random_range(0..io.hosts.len());
                 let events = words(&format!("PSUBSCRIBE {KEY_CHANNEL}*"));
-                io.send_resp(client, via, &[events, words(command)]);
+                if io.send_resp(client, via, &[events, words(command)]) {
+                    self.subscribing.insert(client);
+                }
             }
         }
         if self.pending.is_none() && random.random() {

@@ -10,8 +10,8 @@ KEYS = [f"key:{number}" for number in range(16)]
 
 
 class SplitPipelines(Case):
-    def start(self, *flags):
-        (node,) = self.cluster(1, "--shards", 3, *flags)
+    def start(self):
+        (node,) = self.cluster(1, "--shards", 3)
         self.addCleanup(node.kill)
         return node
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::access::scope::AccessScope;
 use super::collection::Kind;
 use super::{PlacedBucket, Read};
-use crate::causality::{ActorExt, Dot};
+use crate::causality::{ActorExt, Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
 
@@ -155,6 +155,17 @@ pub enum Notice {
     NameMaster,
     /// Announces a new master. It is never sent to another node.
     SwitchMaster(Bytes),
+    /// Answer: the filter of all subscriptions, on which this shard may rely for a while
+    /// (`shard/features/redis/leases.rs`). From feature level 5 on.
+    LeaseFilter {
+        node: NodeId,
+        shard: u16,
+    },
+    /// Adds bits to the filter of this node. It is sent only to the holder of a lease.
+    Subscribed {
+        node: NodeId,
+        bits: Vec<u16>,
+    },
 }
 
 impl Transaction {
@@ -229,7 +240,9 @@ impl Broadcast {
             | Notice::SwitchMaster(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
+            Notice::Subscribed { bits, .. } => size_of_val(bits.as_slice()),
             Notice::FlushScripts
+            | Notice::LeaseFilter { .. }
             | Notice::CountKeys(_)
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns

@@ -1,8 +1,11 @@
 //! What passes between a subscriber's connection and its shard.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::api::access::scope::AccessScope;
+use crate::causality::NodeId;
 use crate::hash::BucketId;
 
 /// Shard channels are a namespace of their own. Inside the cluster their names begin with this,
@@ -57,10 +60,12 @@ pub struct Delivery {
 }
 
 /// What a shard has published to the cluster since it was last asked.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Publishing {
     /// Its broadcasts with messages, even if they were sent to no other node.
     pub count: u64,
+    /// How many of them each node had no subscriber for. `None` = no node was left out.
+    pub skipped: Option<BTreeMap<NodeId, u64>>,
     /// Whether it has dropped keyspace events, which every node has therefore missed.
     pub has_dropped: bool,
 }

@@ -236,6 +236,12 @@ impl Connection {
         decoder.take_subscription_changes()
     }
 
+    /// Whether one of those changes would be a subscription.
+    #[inline]
+    pub fn has_new_subscription(&self) -> bool {
+        matches!(&self.codec, Codec::Resp(decoder) if decoder.has_new_subscription())
+    }
+
     /// Appends a published message, between two answers. The scope is checked for each, because a
     /// subscription outlives an AUTH and a reload of the tokens.
     pub fn put_message(&self, delivery: &Delivery, out: &mut BytesMut) {

@@ -16,7 +16,7 @@ pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;
 pub(super) mod socket;
-mod subscribers;
+pub(super) mod subscribers;
 pub(super) mod survey;
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,6 @@ use peerage_core::limits::{
     BLOCKED_INPUT_BYTES_MAX, CONNECTION_REPLY_BYTES_MAX, CONNECTION_REQUESTS_MAX,
     PRESSURE_READ_BYTES, UNAUTHENTICATED_REPLY_BYTES_MAX,
 };
-use peerage_core::redis::pubsub::Change;
 use peerage_core::time::Mono;
 use peerage_core::wire::stats::RequestCounters;
 use peerage_core::wire::{
@@ -76,6 +75,8 @@ pub(crate) struct Client {
     /// The commands that were answered without becoming calls.
     direct_reads: u64,
     large: InFlight,
+    /// The number of its last subscription among its thread's, until the other nodes know of that.
+    unannounced: Option<u64>,
     /// A decaying maximum of recent reply sizes. It limits the requests in flight, because all
     /// their replies may arrive at once.
     reply_bytes: usize,
@@ -172,6 +173,7 @@ impl Client {
             first_request,
             direct_reads: 0,
             large: InFlight::default(),
+            unannounced: None,
             reply_bytes: CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST,
             known_reply_bytes: 0,
             reserved_bytes: 0,
@@ -239,7 +241,7 @@ impl Client {
     /// Records a sweep. Returns whether the client has just been found stuck.
     pub(crate) fn on_sweep(&mut self) -> bool {
         let before = self.reader;
-        if !self.outgoing.is_empty() && self.codec.is_authenticated() {
+        if self.has_output() && self.codec.is_authenticated() {
             self.reader = match before {
                 Reader::Reading => Reader::Paused,
                 Reader::Paused => Reader::Stuck,
@@ -445,11 +447,6 @@ impl Client {
         self.known_reply_bytes = bytes.max(self.known_reply_bytes - self.known_reply_bytes / 8);
     }
 
-    /// The subscriptions that it has confirmed or ended since the last call.
-    pub(crate) fn take_subscription_changes(&mut self) -> Vec<Change> {
-        self.codec.take_subscription_changes()
-    }
-
     /// The request for the control plane that the next reply waits for, if any.
     pub(crate) fn control_call(&mut self) -> Option<&mut ControlCall> {
         self.pipeline.oldest_control()
@@ -575,7 +572,7 @@ impl Client {
         let watches_for_end = self.is_blocked();
         Interest {
             read: open && self.stall.is_none() || reads_ahead || watches_for_end,
-            write: !self.outgoing.is_empty(),
+            write: self.has_output(),
             done: !open && idle && (self.closing || self.stall.is_none()),
         }
     }
@@ -585,7 +582,7 @@ impl Client {
         &mut self,
         mut write: impl FnMut(&[u8]) -> io::Result<usize>,
     ) -> io::Result<()> {
-        while !self.outgoing.is_empty() {
+        while self.has_output() {
             match self.outgoing.write_to(&mut write) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
@@ -617,7 +614,11 @@ impl Client {
         let calls_max = if is_ample { CONNECTION_REQUESTS_MAX } else { REQUESTS_MIN };
         // Until more input comes, the socket stays watched, which saves waking its task twice.
         let awaits_parts = self.codec.is_split() && !self.incoming.is_empty();
-        if self.pipeline.len() >= calls_max || self.codec.is_paused() || awaits_parts {
+        if self.pipeline.len() >= calls_max
+            || self.codec.is_paused()
+            || awaits_parts
+            || self.unannounced.is_some()
+        {
             Some(Stall::Requests)
         } else if self.output_bytes() + self.pipeline.held_bytes() >= self.unread_bytes_max() {
             Some(Stall::Unread)
@@ -629,6 +630,11 @@ impl Client {
     /// Whether the oldest call is finished and the output buffer has room.
     fn can_encode(&self) -> bool {
         self.has_output_room() && self.pipeline.has_answer() && !self.pipeline.awaits_control()
+    }
+
+    /// Whether there is output that may be sent now.
+    fn has_output(&self) -> bool {
+        !self.outgoing.is_empty() && !self.is_subscribing()
     }
 
     fn has_output_room(&self) -> bool {
@@ -693,7 +699,7 @@ impl Client {
         submit: &mut impl FnMut(u32, Box<Request>) -> bool,
     ) -> Option<Stall> {
         while self.pipeline.has_request() {
-            if self.is_at_request_limit() {
+            if self.is_at_request_limit() || self.is_subscribing() {
                 return Some(Stall::Requests);
             }
             if self.is_unread() {

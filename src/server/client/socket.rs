@@ -15,7 +15,6 @@ use std::task::Poll;
 
 use peerage_core::api::Reply;
 use peerage_core::limits::PRESSURE_READ_BYTES;
-use peerage_core::redis::pubsub::Change;
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::Worker;
 use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, GaugesExt};
@@ -264,7 +263,7 @@ impl Shell {
     /// Advances a connection as far as possible, and flushes its output to the socket.
     pub(crate) fn settle(&self, now: Now, slot: u32, socket: &ClientSocket) {
         self.settle_rounds(now, slot, socket);
-        self.record_subscriptions(slot, socket.client.borrow_mut().take_subscription_changes());
+        self.record_subscriptions(slot, &mut socket.client.borrow_mut());
         if let Some(request) =
             socket.client.borrow_mut().control_call().and_then(ControlCall::take_request)
         {
@@ -323,11 +322,7 @@ impl Shell {
             if failures > 0 {
                 shared.security.failures.add(socket.permit.origin, failures, now.mono);
             }
-            let sent_bytes = client.sent_bytes;
-            let flushed = socket.flush(&mut client);
-            self.requests.traffic.sent_bytes.add(client.sent_bytes - sent_bytes);
-            if flushed.is_err() {
-                socket.broken.set(true);
+            if !self.flush(socket, &mut client) {
                 return;
             }
             if !client.can_resume() {
@@ -346,6 +341,15 @@ impl Shell {
         let mut interest = client.interest();
         interest.write |= socket.transport.as_ref().is_some_and(|it| it.borrow().wants_write());
         socket.interest.set(interest);
+    }
+
+    /// Writes what the socket takes. Returns `false` if it has broken.
+    pub(super) fn flush(&self, socket: &ClientSocket, client: &mut Client) -> bool {
+        let sent_bytes = client.sent_bytes;
+        let is_intact = socket.flush(client).is_ok();
+        self.requests.traffic.sent_bytes.add(client.sent_bytes - sent_bytes);
+        socket.broken.update(|is_broken| is_broken || !is_intact);
+        is_intact
     }
 
     /// Reads once; `None` when the connection broke.
@@ -433,7 +437,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.end_wait(slot, socket.client.borrow_mut().stop_waiting(false));
     shell.count_blocked(&socket, false);
     let next_request = socket.client.borrow().next_request();
-    shell.record_subscriptions(slot, vec![Change::Leave]);
+    shell.end_subscriptions(slot);
     shell.release_client_memory(&socket);
     shell.end_priority(slot);
     shell.leave_throttle(slot, &socket.client.borrow());

@@ -5,11 +5,12 @@
 //! disconnected, so that it knows of the gap.
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use peerage_core::limits::SUBSCRIBER_BYTES_MAX;
 use peerage_core::ordering::OrderBy;
-use peerage_core::redis::pubsub::{Change, Delivery, Subscriber};
+use peerage_core::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use peerage_core::time::Mono;
 use peerage_core::turn::Worker;
 
@@ -23,26 +24,70 @@ use crate::threads::shard::Shell;
 /// A shorter message is copied for each subscriber, which costs about as much as sharing it.
 const SHARED_BYTES_MIN: usize = 64;
 
+/// The subscriptions of a thread that its shard or the other nodes do not know yet.
+#[derive(Debug, Default)]
+pub(crate) struct NewSubscriptions {
+    changes: Vec<(Subscriber, Change)>,
+    /// The number of subscriptions so far.
+    count: u64,
+    /// The number and slot of those for which a connection waits, the oldest first.
+    awaited: VecDeque<(u64, u32)>,
+}
+
 impl Shell {
-    /// Records the subscriptions that a connection has just confirmed or ended.
-    pub(super) fn record_subscriptions(&self, slot: u32, changes: Vec<Change>) {
-        if !changes.is_empty() {
-            let changes = changes.into_iter().map(|change| (Subscriber(slot), change));
-            self.subscriptions.borrow_mut().extend(changes);
+    /// Records the subscriptions that a connection has just made or ended.
+    pub(super) fn record_subscriptions(&self, slot: u32, client: &mut Client) {
+        let changes = client.codec.take_subscription_changes();
+        if changes.is_empty() {
+            return;
+        }
+        let new = &mut *self.subscriptions.borrow_mut();
+        let count = changes.iter().filter(|it| matches!(it, Change::Subscribe(_))).count();
+        new.changes.extend(changes.into_iter().map(|change| (Subscriber(slot), change)));
+        if count > 0 {
+            new.count += count as u64;
+            new.awaited.push_back((new.count, slot));
+            client.unannounced = Some(new.count);
+            self.shared.shards[usize::from(self.id.0)].ring();
         }
     }
 
-    /// Tells the shard of them. This runs before every step, so a confirmed subscription gets every
+    pub(super) fn end_subscriptions(&self, slot: u32) {
+        self.subscriptions.borrow_mut().changes.push((Subscriber(slot), Change::Leave));
+    }
+
+    /// Sends the confirmations of the subscriptions that the other nodes now know.
+    fn confirm_subscriptions(&self, worker: &Worker, touched: &mut Vec<u32>) {
+        let awaited = &mut self.subscriptions.borrow_mut().awaited;
+        while let Some((number, slot)) =
+            awaited.pop_front_if(|it| it.0 <= worker.announced_subscriptions())
+        {
+            let Some(socket) = self.socket(slot) else { continue };
+            let mut client = socket.client.borrow_mut();
+            if client.unannounced.take_if(|last| *last == number).is_some() {
+                // At once, or its next subscription would hold them back again.
+                self.flush(&socket, &mut client);
+                socket.mark_touched(slot, touched);
+            }
+        }
+    }
+
+    /// Tells the shard of the changes. This runs before every step, so a subscription gets every
     /// later message, and a reused slot none of its predecessor's.
     pub(crate) fn pass_subscriptions(&self, worker: &mut Worker) {
-        for (subscriber, change) in self.subscriptions.take() {
+        for (subscriber, change) in std::mem::take(&mut self.subscriptions.borrow_mut().changes) {
             worker.change_subscription(subscriber, change);
         }
     }
 
     /// Queues the published messages of a turn, and lists their subscribers in `touched`. Returns
-    /// the number of publications that other nodes should get.
-    pub(crate) fn deliver_messages(&self, worker: &mut Worker, touched: &mut Vec<u32>) -> u64 {
+    /// the publications that other nodes should get.
+    pub(crate) fn deliver_messages(
+        &self,
+        worker: &mut Worker,
+        touched: &mut Vec<u32>,
+    ) -> Publishing {
+        self.confirm_subscriptions(worker, touched);
         // A message has one delivery for its channel, and one for each pattern that matches.
         let is_same = |one: &Delivery, next: &Delivery| {
             std::ptr::eq(&raw const one.message[..], &raw const next.message[..])
@@ -50,11 +95,12 @@ impl Shell {
         for deliveries in worker.take_deliveries().chunk_by(is_same) {
             self.deliver_message(worker, deliveries, touched);
         }
-        let publishing = worker.take_publishing();
+        let mut publishing = worker.take_publishing();
         if publishing.has_dropped {
             publications::report_gap(&self.shared, 0);
+            publishing.count += 1;
         }
-        publishing.count + u64::from(publishing.has_dropped)
+        publishing
     }
 
     fn deliver_message(&self, worker: &Worker, deliveries: &[Delivery], touched: &mut Vec<u32>) {
@@ -140,6 +186,12 @@ impl ClientSocket {
 }
 
 impl Client {
+    /// Whether its output and its later requests wait for other nodes to learn of a subscription.
+    #[inline]
+    pub(super) fn is_subscribing(&self) -> bool {
+        self.unannounced.is_some() || self.codec.has_new_subscription()
+    }
+
     /// Queues a published message. Returns `false` if the client is too far behind for that.
     fn on_message(&mut self, delivery: &Delivery, body: Option<&Rc<Body>>) -> bool {
         let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;

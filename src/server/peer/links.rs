@@ -16,6 +16,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::Hello;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
+use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::{Message, ShardId};
 use peerage_core::time::Mono;
 use peerage_core::wire::SiteTraffic;
@@ -25,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, sleep, timeout};
 
 use super::delay::Delayed;
-use super::publications::{self, Count, Publications};
+use super::publications::{self, Publications};
 use super::queue::Queue;
 use crate::log_target::log;
 use crate::metrics::Counter;
@@ -124,8 +125,7 @@ pub(crate) struct PeerLinks {
 pub(crate) struct Outgoing {
     bundler: Bundler,
     chunks: BTreeMap<NodeId, Chunk>,
-    /// The publications of the turn, which every node should get.
-    published: u64,
+    has_publications: bool,
 }
 
 #[derive(Debug, Default)]
@@ -136,8 +136,8 @@ struct Chunk {
 }
 
 impl Outgoing {
-    pub(crate) fn new(published: u64, feature_level: Option<u32>) -> Self {
-        Self { bundler: Bundler::new(feature_level), chunks: BTreeMap::new(), published }
+    pub(crate) fn new(has_publications: bool, feature_level: Option<u32>) -> Self {
+        Self { bundler: Bundler::new(feature_level), chunks: BTreeMap::new(), has_publications }
     }
 
     /// Adds a message for `to`.
@@ -146,7 +146,7 @@ impl Outgoing {
             return self.bundler.add(to, message);
         }
         let chunk = self.chunks.entry(to).or_default();
-        let is_publication = self.published > 0 && message.is_publication();
+        let is_publication = self.has_publications && message.is_publication();
         match peer::encode(&Frame::Shard(message.into()), &mut chunk.frames) {
             Ok(()) => {
                 chunk.messages += 1;
@@ -160,15 +160,20 @@ impl Outgoing {
 
 impl Peers {
     /// Queues the messages of one turn of a shard.
-    pub(crate) fn send(&self, shared: &Shared, shard: ShardId, outgoing: Outgoing) {
-        let (Outgoing { bundler, chunks, published }, now) = (outgoing, shared.clock.mono());
-        let before = if published > 0 { self.publications.own(shard) } else { Count::default() };
-        let total = before.total + published;
+    pub(crate) fn send(
+        &self,
+        shared: &Shared,
+        shard: ShardId,
+        outgoing: Outgoing,
+        published: &Publishing,
+    ) {
+        let (Outgoing { bundler, chunks, .. }, now) = (outgoing, shared.clock.mono());
         for (node, Chunk { frames, messages, publications }) in chunks {
             let link = self.with(node, |links| links.lane_of(shard)).flatten();
             let count = (publications > 0).then(|| {
-                let last = if publications < published { now } else { before.last };
-                Count { total: total - publications, last }.frame(now, shard, true)
+                self.publications
+                    .before((shard, node), now, published, publications)
+                    .frame(now, shard, true)
             });
             self.messages.add(messages);
             if !link.is_some_and(|link| link.push_data(shared, now, count, frames.freeze())) {
@@ -186,8 +191,8 @@ impl Peers {
             }
             Err(error) => log!(ERROR, %error, "a message was dropped"),
         });
-        if published > 0 {
-            self.publications.set_own(shard, Count { total, last: now });
+        if published.count > 0 {
+            self.publications.add_own(shard, now, published);
         }
     }
 

@@ -1,9 +1,10 @@
 //! Finds out that published messages of another node have not arrived here.
 //!
 //! A *publication* is a broadcast with messages for subscribers. Each shard counts those that it
-//! begins, whether or not they can be sent. The count goes ahead of each turn's publications, so
-//! the receiver sees a gap before it delivers anything later. The count is also sent by itself, for
-//! gaps after which nothing is published.
+//! begins, whether or not they can be sent. A node's count leaves out those for which it is known
+//! to have no subscriber. The count goes ahead of each turn's publications, so the receiver sees a
+//! gap before it delivers anything later. The count is also sent by itself, for gaps after which
+//! nothing is published.
 //!
 //! A copy on the control link overtakes the data. It shows what a node still had queued when it
 //! died. A node that has published and then falls silent may go on publishing, and die before it
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use peerage_core::causality::NodeId;
+use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::ShardId;
 use peerage_core::time::Mono;
 use peerage_core::wire::peer::{self, Published};
@@ -31,15 +33,23 @@ const ANNOUNCE_PAUSE: Duration = Duration::from_millis(200);
 /// The counts of this node's shards, and of those of its peers.
 #[derive(Debug, Default)]
 pub(super) struct Publications {
-    own: Mutex<BTreeMap<ShardId, Count>>,
+    own: Mutex<BTreeMap<ShardId, Counts>>,
     sources: Mutex<BTreeMap<NodeId, Source>>,
 }
 
 /// A number of publications, and the time of the last.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Count {
-    pub(super) total: u64,
-    pub(super) last: Mono,
+    total: u64,
+    last: Mono,
+}
+
+/// The publications of one shard.
+#[derive(Clone, Debug, Default)]
+struct Counts {
+    all: Count,
+    /// Those that were meant for a node, once it has been skipped.
+    by_node: BTreeMap<NodeId, Count>,
 }
 
 /// One process of a peer.
@@ -60,7 +70,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// How many publications of a turn a node should get.
+fn meant_for(node: NodeId, turn: &Publishing) -> u64 {
+    turn.count - turn.skipped.as_ref().and_then(|it| it.get(&node)).unwrap_or(&0)
+}
+
+impl Counts {
+    fn of(&self, node: NodeId) -> Count {
+        *self.by_node.get(&node).unwrap_or(&self.all)
+    }
+}
+
 impl Count {
+    fn plus(self, more: u64, now: Mono) -> Self {
+        if more == 0 { self } else { Self { total: self.total + more, last: now } }
+    }
+
     pub(super) fn frame(self, now: Mono, shard: ShardId, is_in_order: bool) -> Bytes {
         let shard = u8::try_from(shard.0).expect("the number of shards is bounded");
         let age_ms = now.ms_since(self.last);
@@ -69,13 +94,29 @@ impl Count {
 }
 
 impl Publications {
-    pub(super) fn own(&self, shard: ShardId) -> Count {
-        lock(&self.own).get(&shard).copied().unwrap_or_default()
+    /// The count that goes ahead of the publications of a turn, of which a node is `sent` so many.
+    pub(super) fn before(
+        &self,
+        (shard, node): (ShardId, NodeId),
+        now: Mono,
+        turn: &Publishing,
+        sent: u64,
+    ) -> Count {
+        let earlier = lock(&self.own).get(&shard).map(|it| it.of(node)).unwrap_or_default();
+        earlier.plus(meant_for(node, turn) - sent, now)
     }
 
     /// Call it after the publications are queued, so that no count gets ahead of them.
-    pub(super) fn set_own(&self, shard: ShardId, count: Count) {
-        lock(&self.own).insert(shard, count);
+    pub(super) fn add_own(&self, shard: ShardId, now: Mono, turn: &Publishing) {
+        let mut own = lock(&self.own);
+        let Counts { all, by_node } = own.entry(shard).or_default();
+        for &node in turn.skipped.iter().flat_map(BTreeMap::keys) {
+            by_node.entry(node).or_insert(*all);
+        }
+        for (&node, count) in by_node {
+            *count = count.plus(meant_for(node, turn), now);
+        }
+        *all = all.plus(turn.count, now);
     }
 
     /// Takes a peer's count. Returns whether it is beyond what had arrived before.
@@ -121,8 +162,9 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
         sleep(ANNOUNCE_PAUSE).await;
         let counts = lock(&shared.peers.publications.own).clone();
         let (before, now) = (std::mem::take(&mut carried), shared.clock.mono());
-        for (shard, count) in counts {
+        for (shard, counts) in counts {
             for (link, is_in_order) in links_for(&shared, shard) {
+                let count = counts.of(link.node);
                 let (key, frame) =
                     ((link.id, shard, is_in_order), count.frame(now, shard, is_in_order));
                 let is_carried = if before.get(&key) == Some(&count.total) {
@@ -158,6 +200,21 @@ mod tests {
 
     fn count(count: u64, is_in_order: bool) -> Published {
         Published { shard: 0, count, age_ms: 0, is_in_order }
+    }
+
+    #[test]
+    fn a_skipped_publication_is_no_gap_and_an_unsent_one_is() {
+        let (all, shard, other) = (Publications::default(), ShardId(0), NodeId([3; 16]));
+        let turn = |count, skipped| Publishing {
+            count,
+            skipped: Some([(PEER, skipped)].into()),
+            has_dropped: false,
+        };
+        all.add_own(shard, Mono(1), &Publishing { count: 2, ..Publishing::default() });
+        all.add_own(shard, Mono(2), &turn(5, 5));
+        let counts = [(PEER, 2), (PEER, 1), (other, 3)]
+            .map(|(node, sent)| all.before((shard, node), Mono(3), &turn(3, 1), sent));
+        assert_eq!(counts.map(|it| (it.total, it.last.0)), [(2, 1), (3, 3), (7, 2)]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use peerage_core::causality::NodeId;
 use peerage_core::cluster::{RoundTrips, View};
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
-use peerage_core::redis::pubsub::{Change, Subscriber};
+use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::{Direct, Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
@@ -42,6 +42,7 @@ use crate::client::large_writes::WaitQueue;
 use crate::client::reaper::sweep;
 use crate::client::slab::Slab;
 use crate::client::socket::{ClientSocket, READ_BYTES, drain};
+use crate::client::subscribers::NewSubscriptions;
 use crate::client::survey::Survey;
 use crate::data_dir::files::DiskResult;
 use crate::os::sched;
@@ -108,8 +109,7 @@ pub(crate) struct Shell {
     touched: RefCell<Vec<u32>>,
     /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
     ended_waits: RefCell<BTreeSet<Ticket>>,
-    /// Changes of subscriptions that the shard does not know yet.
-    pub(crate) subscriptions: RefCell<Vec<(Subscriber, Change)>>,
+    pub(crate) subscriptions: RefCell<NewSubscriptions>,
     pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
@@ -281,7 +281,7 @@ impl Shell {
         let published = self.deliver_messages(worker, &mut self.touched.borrow_mut());
         // The latency that the throttle measures includes this step.
         let now = if self.throttle.borrow().in_flight() > 0 { shared.clock.now() } else { now };
-        self.deliver(now, turn, published);
+        self.deliver(now, turn, &published);
         self.stopping.borrow_mut().take_if(|_| worker.is_ready_to_stop());
         self.fetch(worker, &mut turn.reads);
         self.resume(now);
@@ -495,7 +495,7 @@ impl Shell {
     }
 
     /// Delivers a turn's output.
-    fn deliver(&self, now: Now, turn: &mut Turn, published: u64) {
+    fn deliver(&self, now: Now, turn: &mut Turn, published: &Publishing) {
         if let Some(batch) = turn.batch.take() {
             let others = self.shared.shards.len() - 1 + self.view.borrow().members.len();
             let (bytes, sync_us) = (batch.bytes(), self.shared.wal.sync_us());
@@ -537,15 +537,15 @@ impl Shell {
 
     /// Sends messages to the mailboxes of local shards and the link queues of peers, in one batch
     /// per destination.
-    fn send(&self, messages: &mut Vec<(NodeId, Message)>, published: u64) {
-        if messages.is_empty() && published == 0 {
+    fn send(&self, messages: &mut Vec<(NodeId, Message)>, published: &Publishing) {
+        if messages.is_empty() && published.count == 0 {
             return;
         }
         let shared = &self.shared;
         let me = shared.identity.node;
         let mut local: Vec<Vec<(NodeId, Message)>> = Vec::new();
         let level = self.view.borrow().layout.as_ref().map(|layout| layout.feature_level);
-        let mut remote = links::Outgoing::new(published, level);
+        let mut remote = links::Outgoing::new(published.count > 0, level);
         for (to, message) in messages.drain(..) {
             if to == me {
                 local.resize_with(shared.shards.len(), Vec::new);
@@ -560,7 +560,7 @@ impl Shell {
                 mailbox.post(Mail::Messages(mails), weight);
             }
         }
-        shared.peers.send(shared, self.id, remote);
+        shared.peers.send(shared, self.id, remote, published);
     }
 }
 

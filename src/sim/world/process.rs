@@ -4,6 +4,7 @@
 //! at a time of its choice. Every hop goes through the production codecs.
 
 mod parts;
+mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +18,6 @@ use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, 
 use peerage_core::config::Config;
 use peerage_core::hash::{Key, PartitionId, Token};
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
-use peerage_core::redis::pubsub::{Change, Subscriber};
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
     Batch, Direct, HintBytes, Input, Message, Record, Seq, Shard, ShardConfig, ShardId,
@@ -158,6 +158,7 @@ struct Lane {
     throttle: Throttle,
     /// The permits of the requests in flight, by ticket.
     permits: BTreeMap<u64, Permit>,
+    confirmations: subscriptions::Confirmations,
     inbox: VecDeque<Input>,
     /// When its core has finished the last turn.
     busy_until_us: u64,
@@ -514,7 +515,7 @@ impl Process {
             running.connections.remove(&client);
             running.parts.forget(client);
             running.lane_of(client).throttle.forget(client as u64);
-            running.change_subscription(client, Change::Leave);
+            running.end_subscriptions(client);
         }
     }
 
@@ -708,7 +709,17 @@ impl Lane {
         let due = worker.deadline();
         let (inbox, taken) = (VecDeque::new(), VecDeque::new());
         let (throttle, permits) = (Throttle::new(shards), BTreeMap::new());
-        Self { worker, throttle, permits, inbox, busy_until_us: 0, taken, durable: Seq(0), due }
+        Self {
+            worker,
+            throttle,
+            permits,
+            confirmations: subscriptions::Confirmations::default(),
+            inbox,
+            busy_until_us: 0,
+            taken,
+            durable: Seq(0),
+            due,
+        }
     }
 
     /// Runs one turn with up to `inputs_max` inputs, and returns their number. The rest wait.
@@ -976,30 +987,7 @@ impl Running {
                 out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
             }
         }
-        if !self.frame.is_empty() {
-            out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
-        }
-        for change in conn.connection.take_subscription_changes() {
-            self.change_subscription(client, change);
-        }
-    }
-
-    fn change_subscription(&mut self, client: usize, change: Change) {
-        let subscriber = Subscriber(u32::try_from(client).expect("a run has few clients"));
-        let shard = client % self.lanes.len();
-        self.lanes[shard].worker.change_subscription(subscriber, change);
-    }
-
-    /// Writes the messages that were published in a turn to the subscribers of its shard.
-    fn deliver_published(&mut self, shard: u16, out: &mut Vec<Effect>) {
-        for delivery in self.lanes[usize::from(shard)].worker.take_deliveries() {
-            for client in delivery.subscribers.iter().map(|it| it.0 as usize) {
-                let Some(conn) = self.connections.get(&client) else { continue };
-                self.frame.clear();
-                conn.connection.put_message(&delivery, &mut self.frame);
-                out.push(Effect::Answer(client, Bytes::copy_from_slice(&self.frame)));
-            }
-        }
+        self.answer(client, out);
     }
 }
 

@@ -153,8 +153,12 @@ impl Shard {
     /// Handles one input and appends the resulting output to `out`.
     pub fn step(&mut self, now: Now, input: Input, table: &mut dyn Table, out: &mut Output) {
         self.shared.clocks.advance(now);
-        let before =
-            if let Input::View(view) = &input { self.shared.view.replace(view) } else { None };
+        let before = if let Input::View(view) = &input {
+            self.features.redis.subscriptions.grants.note_running(now.mono);
+            self.shared.view.replace(view)
+        } else {
+            None
+        };
         if let Input::Sick(nodes) = &input {
             self.shared.view.sick.clone_from(nodes);
         }
@@ -197,6 +201,7 @@ impl Shard {
     pub fn has_work(&self) -> bool {
         self.features.pages.has_work()
             || self.features.reads.has_work()
+            || self.features.redis.subscriptions.grants.has_work()
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
             || !self.shared.partitions.torn.is_empty()
@@ -205,6 +210,10 @@ impl Shard {
     /// Runs background jobs for at most `units` records.
     pub fn work(&mut self, now: Now, table: &mut dyn Table, out: &mut Output, units: u32) {
         let mut cx = self.shared.context(now, table, out);
+        let grants = &mut self.features.redis.subscriptions.grants;
+        if grants.has_work() {
+            grants.announce(&mut cx);
+        }
         self.features.work(&mut cx, units);
         cx.end_step();
     }
@@ -416,6 +425,10 @@ impl Shard {
     /// Takes the messages for this shard's subscribers, in the order of their publication.
     pub(crate) fn take_deliveries(&mut self) -> Vec<Delivery> {
         self.features.redis.subscriptions.take_deliveries()
+    }
+
+    pub(crate) fn announced_subscriptions(&self) -> u64 {
+        self.features.redis.subscriptions.grants.announced()
     }
 
     pub(crate) fn take_publishing(&mut self) -> Publishing {

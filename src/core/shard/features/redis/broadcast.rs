@@ -3,13 +3,14 @@
 //! The coordinator forwards them to the other shards of its node, and to the first shard of every
 //! other node, which does the same for its node. Nothing is sent twice, so a published message
 //! arrives at most once, and the messages of one coordinator arrive in order. A node that does not
-//! answer in time is left out of the sums.
+//! answer in time is left out of the sums, and so is one without subscribers (`leases.rs`).
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::Redis;
+use super::filter::Filter;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
@@ -17,6 +18,7 @@ use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId};
 use crate::legacy;
 use crate::limits::TOPIC_LIST_BYTES_MAX;
+use crate::marks::sometimes;
 use crate::redis::{Evaluated, Value, needs_level, pubsub};
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
 use crate::shard::protocol::{Message, Origin, Seq};
@@ -40,9 +42,27 @@ enum Total {
     Names(BTreeSet<Bytes>, usize),
     /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. It travels as a null.
     TooManyNames,
+    /// With the number of shards that have not added theirs. Unless that is 0, it travels as a null.
+    Filter(Filter, u16),
 }
 
 impl Redis {
+    /// Counts a broadcast to the cluster if it has messages. Returns the nodes that do not need it.
+    fn count_publication(&mut self, cx: &mut Context<'_>, broadcast: &Broadcast) -> Vec<NodeId> {
+        if !broadcast.has_messages() {
+            return Vec::new();
+        }
+        self.leases.renew(cx);
+        let skipped = self.leases.uninterested(cx.now.mono, &broadcast.notices);
+        sometimes!("a published message skipped a node without subscribers", !skipped.is_empty());
+        let publishing = &mut self.subscriptions.publishing;
+        publishing.count += 1;
+        for &node in &skipped {
+            *publishing.skipped.get_or_insert_default().entry(node).or_default() += 1;
+        }
+        skipped
+    }
+
     fn on_notice(&mut self, cx: &Context<'_>, notice: &Notice) -> Total {
         let answer = match notice {
             Notice::Publish { channel, message } => {
@@ -81,6 +101,15 @@ impl Redis {
             Notice::ListChannels(pattern) => {
                 return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
             }
+            Notice::LeaseFilter { node, shard } => {
+                let filter = self.subscriptions.grants.grant(cx.now.mono, (*node, *shard));
+                // The first shard collects the filters of the others.
+                return Total::Filter(filter, if cx.id.0 == 0 { self.shards - 1 } else { 0 });
+            }
+            Notice::Subscribed { node, bits } => {
+                self.leases.on_announcement(*node, bits);
+                0
+            }
             Notice::ListPatterns => return Total::of_names(self.subscriptions.patterns()),
         };
         Total::Sum(i64::try_from(answer).unwrap_or(i64::MAX))
@@ -117,6 +146,12 @@ impl Total {
                     *self = Self::TooManyNames;
                 }
             }
+            (Self::Filter(filter, missing), Value::Bulk(bytes)) => {
+                if let Some(other) = Filter::decode(&bytes) {
+                    filter.merge(&other);
+                    *missing = missing.saturating_sub(1);
+                }
+            }
             (Self::Names(..), Value::Null) => *self = Self::TooManyNames,
             _ => {}
         }
@@ -126,7 +161,8 @@ impl Total {
         match self {
             Self::Sum(sum) => Value::Integer(sum),
             Self::Names(names, _) => Value::Set(names.into_iter().map(Value::Bulk).collect()),
-            Self::TooManyNames => Value::Null,
+            Self::Filter(filter, 0) => Value::Bulk(filter.encode()),
+            Self::TooManyNames | Self::Filter(..) => Value::Null,
         }
     }
 }
@@ -203,8 +239,9 @@ impl BroadcastOp {
             if !layout.has_level_4() && notices.iter().any(is_sharded) {
                 return Err(needs_level(String::from("SPUBLISH"), 4));
             }
-            redis.subscriptions.publishing.count += u64::from(broadcast.has_messages());
+            let skipped = redis.count_publication(cx, broadcast);
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
+            let others = others.filter(|node| !skipped.contains(node));
             targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
         }
         if *scope != Scope::Shard {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::leases::Grants;
 use crate::hash::BucketId;
 use crate::redis::Glob;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber, Topic, is_sharded};
@@ -17,6 +18,7 @@ pub(crate) struct Subscriptions {
     /// The shell takes these after every turn.
     deliveries: Vec<Delivery>,
     pub(crate) publishing: Publishing,
+    pub(crate) grants: Grants,
 }
 
 impl Subscriptions {
@@ -30,12 +32,13 @@ impl Subscriptions {
                         &mut self.patterns.entry(name.clone()).or_insert_with(compiled).1
                     }
                 };
-                subscribers.insert(subscriber);
+                self.grants.on_subscribe(&topic, subscribers.insert(subscriber));
                 self.topics.entry(subscriber).or_default().insert(topic);
             }
             Change::Unsubscribe(topic) => {
-                self.topics.entry(subscriber).or_default().remove(&topic);
-                self.remove(subscriber, &topic);
+                if self.topics.entry(subscriber).or_default().remove(&topic) {
+                    self.remove(subscriber, &topic);
+                }
             }
             Change::Leave => {
                 for topic in self.topics.remove(&subscriber).unwrap_or_default() {
@@ -104,6 +107,7 @@ impl Subscriptions {
     }
 
     fn remove(&mut self, subscriber: Subscriber, topic: &Topic) {
+        self.grants.on_unsubscribe(topic);
         let was_last = |all: &mut BTreeSet<Subscriber>| all.remove(&subscriber) && all.is_empty();
         match topic {
             Topic::Channel(name) => {

@@ -250,6 +250,11 @@ impl Decoder {
         moved.map(|line| Writer { out, version: answer.version }.error(&line)).is_some()
     }
 
+    #[inline]
+    pub(in crate::wire) fn has_new_subscription(&self) -> bool {
+        self.planner.subscriptions.has_new()
+    }
+
     pub(in crate::wire) fn take_subscription_changes(&mut self) -> Vec<Change> {
         self.planner.subscriptions.take_changes()
     }

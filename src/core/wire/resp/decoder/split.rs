@@ -15,6 +15,7 @@ use super::direct::{COMMANDS_MAX, REPLY_BYTES_MAX, ROWS, Sets, next_command};
 use crate::api::{Fault, Reply, Role, WriteContext};
 use crate::causality::Entry;
 use crate::hash::{BucketId, Key, Token, slot};
+use crate::marks::sometimes;
 use crate::shard::{Direct, ShardId};
 use crate::time::{Mono, Now};
 use crate::wire::diagnostics::{Timeline, Work};
@@ -228,6 +229,7 @@ impl Connection {
             return None;
         }
         self.session.access.require(if is_read { Role::Read } else { Role::Write }).ok()?;
+        sometimes!("a pipeline was split among shards");
         let frames = buffer.split_to(length).freeze();
         let copy = |range: Range<usize>| Bytes::copy_from_slice(frames.get(range).unwrap_or(&[]));
         let room = names.len().min(2 * names.len().div_ceil(facts.shards.into()));

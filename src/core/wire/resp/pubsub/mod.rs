@@ -1,8 +1,8 @@
 //! The subscriptions of one connection, and the messages that it is sent.
 //!
 //! A subscription takes effect when its confirmation is encoded: the shell then passes the change
-//! to the shard. So no message comes before the confirmation, and none that is published after it
-//! is missed.
+//! to the shard, and holds the output back until the other nodes know of it. So no message comes
+//! before the confirmation, and none that is published after it is missed.
 
 pub(super) mod broadcast;
 
@@ -137,6 +137,11 @@ impl Subscriptions {
         } else if matches!(body, Body::Reset) {
             self.changes.push(Change::Leave);
         }
+    }
+
+    #[inline]
+    pub(super) fn has_new(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::Subscribe(_)))
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
