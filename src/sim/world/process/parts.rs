@@ -13,7 +13,7 @@ use super::{Effect, Running, Setup};
 pub(super) struct Parts {
     /// Those that wait for a turn of their shard.
     queued: Vec<(usize, Part)>,
-    /// Those that wait for the disk. Their tickets count down from the top, where no client has any.
+    /// Those that wait for the disk. Their tickets count down from the top, above all others.
     pub(super) unsynced: BTreeMap<Ticket, (usize, Part)>,
     tickets: u64,
 }

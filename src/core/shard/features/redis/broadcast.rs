@@ -42,7 +42,7 @@ enum Total {
     Names(BTreeSet<Bytes>, usize),
     /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. It travels as a null.
     TooManyNames,
-    /// With the number of shards that have not added theirs. Unless that is 0, it travels as a null.
+    /// With the number of shards that are still missing. Unless that is 0, it travels as a null.
     Filter(Filter, u16),
 }
 
