@@ -17,6 +17,14 @@ pub(super) fn check(basis: &Basis, env: &mut Env<'_, '_>, checked: &mut usize) -
     }
     let mut waiting = 0;
     for read in &basis.keys[*checked..] {
+        // Usually both replicas hold the same single value, which the index can tell.
+        if let [dot] = read.dots[..]
+            && read.ctx.covers(dot)
+            && env.sole_event(&read.key) == Some(dot)
+        {
+            *checked += usize::from(waiting == 0);
+            continue;
+        }
         let has_plain_writes = !env.cx.view.is_linearizable(read.key.bucket);
         match env.fetch(&read.key, false) {
             Fetch::Found(own) if agrees(read, &own, has_plain_writes) => {

@@ -125,6 +125,11 @@ impl Env<'_, '_> {
         }
     }
 
+    /// The dot of a key's only value, if the index knows it and the key is free.
+    pub(super) fn sole_event(&mut self, key: &Key) -> Option<Dot> {
+        self.cx.table.sole_event(key).filter(|_| !self.cx.queues.parked.blocks(key.token))
+    }
+
     /// Makes the log run again when a record has arrived. The lock of a batch is polled instead.
     fn wait_for(&mut self, token: Token) {
         self.is_stalled = true;
@@ -202,7 +207,12 @@ impl Env<'_, '_> {
         {
             return None;
         }
-        let Fetch::Found(Some(stored)) = self.stored(item, true) else { return None };
+        let stored = if let Some(dot) = self.sole_event(&item.key) {
+            Object::of_event(dot)
+        } else {
+            let Fetch::Found(stored) = self.stored(item, true) else { return None };
+            stored?
+        };
         let record =
             self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stored, item)?;
         if let Some(entry) = item.object.entries.first() {

@@ -23,6 +23,11 @@ pub trait Table {
     /// find a [plain](Object::plain) object. `None` implies nothing.
     fn plain_event(&mut self, key: &Key) -> Option<Dot>;
 
+    /// The same, but the value may also be a collection that has no pages.
+    fn sole_event(&mut self, key: &Key) -> Option<Dot> {
+        self.plain_event(key)
+    }
+
     /// Stores the records atomically, even across a crash. They are readable at once.
     fn put(&mut self, batch: Batch) -> Seq;
 

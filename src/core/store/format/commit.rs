@@ -118,13 +118,15 @@ impl CommitDraft {
 
     /// Lists the group's next record, which must already be sealed.
     pub(in crate::store) fn add(&mut self, header: &Header, record: &[u8]) {
-        self.crcs.put_u32_le(header.crc);
-        let gained = gained(header, record);
-        self.names.put_u64_le(header.lsn);
-        self.names.put_u64_le(header.token.0);
-        self.names.put_u16_le(header.partition.0);
-        self.names.put_slice(&[header.kind.code(), header.slot]);
-        self.names.extend_from_slice(gained);
+        self.crcs.extend_from_slice(&header.crc.to_le_bytes());
+        let mut name = [0; NAME_BYTES];
+        let mut rest = name.as_mut_slice();
+        rest.put_u64_le(header.lsn);
+        rest.put_u64_le(header.token.0);
+        rest.put_u16_le(header.partition.0);
+        rest.put_slice(&[header.kind.code(), header.slot]);
+        self.names.extend_from_slice(&name);
+        self.names.extend_from_slice(gained(header, record));
     }
 
     /// Appends the unsealed Commit to `out` and returns its length.

@@ -36,6 +36,7 @@ use super::messages::{
     ReadRequest, WalBatch, WalNotification, WalPut,
 };
 use crate::api::Cause;
+use crate::api::collection::paged::Head;
 use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{CACHED_RECORD_BYTES_MAX, HELD_BYTES_MAX};
@@ -658,6 +659,12 @@ impl Store {
         }
     }
 
+    /// The entry of a key that has its token to itself, unless its record is corrupt.
+    #[inline]
+    fn intact_entry(&mut self, key: &Key) -> Option<Entry> {
+        self.index.only(key.token).filter(|it| !it.is_corrupt() && it.fingerprint() == key.mark)
+    }
+
     /// The number that the next pending record gets.
     fn next_pending(&self) -> u64 {
         self.pending_first + to_u64(self.pending.len())
@@ -715,6 +722,8 @@ impl Store {
             entry = self.index.with_event(entry, dot);
         } else if object.entries.iter().any(|sibling| sibling.expiry_ms != 0) {
             entry = entry.with_ttl();
+        } else if let Some(dot) = small_collection(object) {
+            entry = self.index.with_event(entry, dot).with_collection();
         }
         // A refusal record shares its key's token but does not repair a lost record of that key.
         let repairs_lost_record = key.bucket != REFUSED_BUCKET;
@@ -796,9 +805,13 @@ impl Table for Store {
     }
 
     fn plain_event(&mut self, key: &Key) -> Option<Dot> {
-        let entry = self.index.only(key.token)?;
-        let dot = self.index.event(entry).filter(|_| !entry.is_corrupt())?;
-        (entry.fingerprint() == key.mark).then_some(dot)
+        let entry = self.intact_entry(key).filter(|entry| !entry.has_collection())?;
+        self.index.event(entry)
+    }
+
+    fn sole_event(&mut self, key: &Key) -> Option<Dot> {
+        let entry = self.intact_entry(key)?;
+        self.index.event(entry)
     }
 
     fn put(&mut self, batch: Batch) -> Seq {
@@ -943,6 +956,13 @@ impl Table for Store {
         let cold = moved.cold.map(|(entry, bytes)| (entry, bytes + self.value_bytes(&entry)));
         HandMove { cold, ..moved }
     }
+}
+
+/// The dot of an object without a TTL that is plain except for being a collection without pages.
+fn small_collection(object: &Object) -> Option<Dot> {
+    let [it] = object.entries.as_slice() else { return None };
+    (object.ctx.is_empty() && it.path.is_empty() && !it.is_part() && Head::of(it).is_none())
+        .then_some(it.dot)
 }
 
 impl InMemory<'_> {

@@ -6,7 +6,8 @@
 //! fingerprint (`mark`); the key bytes are compared when the record is read.
 //!
 //! An entry also stores the dot of a plain value. That is all a write needs to know about the value
-//! it replaces, so most writes read no record, however many keys there are.
+//! it replaces, so most writes read no record, however many keys there are. It stores that
+//! of a small collection too, which only the consensus log can replace without a read.
 //!
 //! The entries of one token never span two buckets. Source: ours, after Bitcask's keydir.
 
@@ -77,6 +78,8 @@ const HAS_TTL: u64 = 1;
 
 /// The counter bits of an [`Event`].
 const SEQ_BITS: u32 = 39;
+/// The highest of them is set if the value is a small collection instead of a plain one.
+const IS_COLLECTION: u64 = 1 << (SEQ_BITS - 1);
 /// Those and the bits of its actor.
 const EVENT_BITS: u32 = 51;
 const EVENT_MASK: u64 = (1 << EVENT_BITS) - 1;
@@ -154,6 +157,15 @@ impl Entry {
         self.event.0 & EVENT_MASK == HAS_TTL
     }
 
+    /// The same entry for a dot that belongs to a small collection.
+    pub(in crate::store) fn with_collection(self) -> Self {
+        Self { event: Event(self.event.0 | IS_COLLECTION), ..self }
+    }
+
+    pub(in crate::store) fn has_collection(self) -> bool {
+        self.event.0 & IS_COLLECTION != 0
+    }
+
     /// Whether the record is known to be corrupt.
     pub(in crate::store) fn is_corrupt(self) -> bool {
         self.mark & CORRUPT != 0
@@ -208,19 +220,19 @@ impl Index {
             self.actors.len() - 1
         });
         let actor = to_u64(place + 1);
-        if actor >= 1 << (EVENT_BITS - SEQ_BITS) || dot.seq >= 1 << SEQ_BITS {
+        if actor >= 1 << (EVENT_BITS - SEQ_BITS) || dot.seq >= IS_COLLECTION {
             return entry;
         }
         let usage = entry.event.0 & !EVENT_MASK;
         Entry { event: Event(usage | actor << SEQ_BITS | dot.seq), ..entry }
     }
 
-    /// The dot of an entry's plain value, if known.
+    /// The dot of an entry's plain value or small collection, if known.
     pub(in crate::store) fn event(&self, entry: Entry) -> Option<Dot> {
         let event = entry.event.0 & EVENT_MASK;
         let place = usize::try_from(event >> SEQ_BITS).ok()?.checked_sub(1)?;
         let actor = *self.actors.get(place)?;
-        Some(Dot { actor, seq: event & ((1 << SEQ_BITS) - 1) })
+        Some(Dot { actor, seq: event & (IS_COLLECTION - 1) })
     }
 
     /// Number of entries.

@@ -126,7 +126,7 @@ fn an_entry_holds_the_dot_of_its_value_or_none() {
     let plain = entry(1, 1);
     assert_eq!(index.event(plain), None);
     for actor in [7, 8, 7].map(Actor) {
-        for seq in [1, (1 << SEQ_BITS) - 1] {
+        for seq in [1, IS_COLLECTION - 1] {
             let dot = Dot { actor, seq };
             let named = index.with_event(plain, dot);
             assert_eq!(index.event(named), Some(dot));
@@ -134,7 +134,7 @@ fn an_entry_holds_the_dot_of_its_value_or_none() {
         }
     }
     assert_eq!(index.actors.len(), 2);
-    let late = Dot { actor: Actor(7), seq: 1 << SEQ_BITS };
+    let late = Dot { actor: Actor(7), seq: IS_COLLECTION };
     assert_eq!(index.with_event(plain, late), plain);
     index.actors = (0..u64::from(u16::MAX)).map(Actor).collect();
     let one_too_many = Dot { actor: Actor(u64::MAX), seq: 1 };

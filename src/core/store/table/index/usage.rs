@@ -47,10 +47,10 @@ impl Index {
     /// Returns a new `entry` with its bucket, and with one use.
     pub(in crate::store) fn with_bucket(&mut self, mut entry: Entry, bucket: BucketId) -> Entry {
         let next = to_u64(self.bucket_numbers.len()) + 1;
-        let number = if next <= BUCKET_NUMBER_MAX {
-            *self.bucket_numbers.entry(bucket).or_insert(next)
-        } else {
-            self.bucket_numbers.get(&bucket).copied().unwrap_or(0)
+        let number = match self.bucket_numbers.get(&bucket) {
+            Some(&number) => number,
+            None if next <= BUCKET_NUMBER_MAX => *self.bucket_numbers.entry(bucket).or_insert(next),
+            None => 0,
         };
         entry.event.0 |= number << EVENT_BITS;
         entry.set_uses(1);
