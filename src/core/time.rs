@@ -27,6 +27,13 @@ impl Mono {
     }
 }
 
+/// The earliest of some deadlines. It runs in every turn, so it compares plain numbers.
+#[inline]
+pub(crate) fn earliest<const N: usize>(deadlines: [Option<Mono>; N]) -> Option<Mono> {
+    let first = deadlines.iter().fold(u64::MAX, |first, it| it.map_or(first, |at| first.min(at.0)));
+    (first < u64::MAX).then_some(Mono(first))
+}
+
 /// The current time, which the shell passes to the core at each step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {

@@ -26,11 +26,11 @@ use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::{
-    Batch, Counters, Declined, Direct, Divergence, HintsHeld, Input, Late, MemoryBudget, Message,
-    Output, Record, Seq, Shard, ShardStatus, SiteLags, Table, Ticket,
+    Batch, Counters, Declined, Direct, Divergence, HeldDecisions, HintsHeld, Input, Late,
+    MemoryBudget, Message, Output, Record, Seq, Shard, ShardStatus, SiteLags, Table, Ticket,
 };
 use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
-use crate::time::{ClockCheck, ClockRange, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
 
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
 /// long job does not delay requests.
@@ -51,6 +51,7 @@ pub struct Worker {
     /// A lower bound on the earliest deadline of the held replies.
     earliest_deadline: Option<Mono>,
     messages: HeldBack<(NodeId, Message)>,
+    decisions: HeldDecisions,
     digests: HeldBack<(PartitionId, u64)>,
     rebuilt: HeldBack<u32>,
     reports: HeldBack<ShardReport>,
@@ -106,6 +107,7 @@ impl Worker {
             replies: HeldBack::default(),
             earliest_deadline: None,
             messages: HeldBack::default(),
+            decisions: HeldDecisions::default(),
             digests: HeldBack::default(),
             rebuilt: HeldBack::default(),
             reports: HeldBack::default(),
@@ -314,7 +316,7 @@ impl Worker {
 
     /// See [`Shard::is_ready_to_stop`].
     pub fn is_ready_to_stop(&self) -> bool {
-        self.shard.is_ready_to_stop()
+        self.shard.is_ready_to_stop() && self.decisions.deadline.is_none()
     }
 
     /// The newest put that the WAL has confirmed as durable.
@@ -369,9 +371,19 @@ impl Worker {
         }
         self.last_turn = now.mono;
         let tick = (due.is_some() || self.store.has_found_corruption()).then_some(Input::Tick);
-        let inputs = self.completed.drain(..).chain(tick).chain(inputs.drain(..));
-        for input in inputs {
-            self.shard.step(now, input, &mut self.store, &mut self.output);
+        let (store, output) = (&mut self.store, &mut self.output);
+        while let Some(input) = self.completed.pop_front() {
+            self.shard.step(now, input, store, output);
+        }
+        if let Some(tick) = tick {
+            self.shard.step(now, tick, store, output);
+        }
+        while let Some(next) = inputs.front() {
+            if next.is_consensus_message() {
+                self.shard.step_consensus(now, inputs, store, output);
+            } else if let Some(input) = inputs.pop_front() {
+                self.shard.step(now, input, store, output);
+            }
         }
         if self.shard.has_work() {
             self.shard.work(now, &mut self.store, &mut self.output, TURN_UNITS);
@@ -384,6 +396,8 @@ impl Worker {
         for (seq, node, message) in self.output.messages.drain(..) {
             self.messages.add(seq, self.durable, (node, message), &mut turn.messages);
         }
+        let expects_more = !self.messages.0.is_empty() || self.shard.continues_after_sync();
+        self.decisions.exchange(now.mono, expects_more, &mut turn.messages);
         self.digests.release(self.durable, &mut turn.digests);
         for (seq, digest) in self.output.digests.drain(..) {
             self.digests.add(seq, self.durable, digest, &mut turn.digests);
@@ -449,7 +463,12 @@ impl Worker {
 
     /// When the next turn is due even if nothing happens.
     pub fn deadline(&self) -> Option<Mono> {
-        self.shard.deadline().into_iter().chain(self.earliest_deadline).chain(self.batch_due).min()
+        earliest([
+            self.shard.deadline(),
+            self.earliest_deadline,
+            self.batch_due,
+            self.decisions.deadline,
+        ])
     }
 
     /// Whether the next turn has something to do at once.

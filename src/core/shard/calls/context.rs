@@ -103,11 +103,11 @@ impl Context<'_> {
 
     /// Sends to a shard: of another node, another one of this node, or this one itself.
     pub(crate) fn send(&mut self, depends_on: Seq, to: NodeId, message: Message) {
-        let shard = match message.route() {
+        let shard = || match message.route() {
             Route::Partition(id) => self.partitions.shard_of(id),
             Route::Shard(shard) => shard.0,
         };
-        if self.view.is_me(to) && shard == self.id.0 {
+        if self.view.is_me(to) && shard() == self.id.0 {
             self.loopback.push(depends_on, message);
         } else {
             sometimes!("a message crossed to another shard of its node", self.view.is_me(to));

@@ -1,7 +1,7 @@
 //! Messages that a shard sends to itself. Like any other message, each is delivered only after the
 //! put that it depends on is durable.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::marks::sometimes;
 use crate::shard::protocol::{Message, Seq};
@@ -12,8 +12,7 @@ pub(crate) struct Loopback {
     /// Messages to handle in this step, if their put is durable.
     pending: VecDeque<(Seq, Message)>,
     /// Messages whose put is not durable yet, by that put and then by arrival.
-    deferred: BTreeMap<(Seq, u64), Message>,
-    arrivals: u64,
+    deferred: VecDeque<(Seq, Message)>,
     durable: Seq,
 }
 
@@ -29,15 +28,16 @@ impl Loopback {
 
     /// Whether a message waits for a put that is newer than `seq`.
     pub(crate) fn awaits_put_after(&self, seq: Seq) -> bool {
-        self.deferred.last_key_value().is_some_and(|((awaited, _), _)| *awaited > seq)
+        self.deferred.back().is_some_and(|(awaited, _)| *awaited > seq)
     }
 
     /// Records that every put up to `upto` is durable, and releases the messages that waited.
     pub(crate) fn on_durable(&mut self, upto: Seq) {
         self.durable = self.durable.max(upto);
-        let later = self.deferred.split_off(&(Seq(self.durable.0 + 1), 0));
-        let ready = std::mem::replace(&mut self.deferred, later);
-        self.pending.extend(ready.into_iter().map(|((seq, _), message)| (seq, message)));
+        let ready = self.deferred.partition_point(|(seq, _)| *seq <= self.durable);
+        if ready > 0 {
+            self.pending.extend(self.deferred.drain(..ready));
+        }
     }
 
     /// Takes the next message that may be delivered.
@@ -47,8 +47,12 @@ impl Loopback {
                 return Some(message);
             }
             sometimes!("a loopback message waited for the disk");
-            self.arrivals += 1;
-            self.deferred.insert((seq, self.arrivals), message);
+            if self.deferred.back().is_none_or(|(last, _)| *last <= seq) {
+                self.deferred.push_back((seq, message));
+            } else {
+                let place = self.deferred.partition_point(|(other, _)| *other <= seq);
+                self.deferred.insert(place, (seq, message));
+            }
         }
         None
     }

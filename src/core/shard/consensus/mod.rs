@@ -13,6 +13,8 @@
 //! | `log/` | what every replica does: voting, following and failover |
 //! | `basis` | checking what a write in one round has read |
 //! | `absent`, `unchanged/` | deletes that need no entry; values that need not be sent |
+//! | `timers`, `decisions` | timers that logs share; decisions that wait for other traffic |
+//! | `partition_map` | finding the state of a partition by its number |
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `page_cache` | the decoded pages that leaders keep between rounds |
@@ -66,6 +68,7 @@ mod basis;
 mod client;
 mod collector;
 pub(crate) mod commands;
+mod decisions;
 mod env;
 mod fitness;
 mod inspect;
@@ -74,6 +77,7 @@ mod log;
 mod nudges;
 mod page_cache;
 mod pages;
+mod partition_map;
 mod quorums;
 mod recent;
 mod results;
@@ -81,11 +85,11 @@ mod snapshots;
 mod stalls;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod unchanged;
 mod undo;
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 
 use crate::api::Replication;
@@ -99,28 +103,34 @@ use crate::shard::protocol::consensus::{Body, Done, Envelope};
 use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route, Seq};
 use crate::shard::replica::{Doubt, Forwards, Partition};
 use crate::shard::replication::{AntiEntropy, ConsensusLogs};
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 use client::LogClient;
 pub(crate) use client::routing;
+pub(crate) use decisions::HeldDecisions;
 use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};
 use leader::POLL_MS;
 use log::ConsensusLog;
 pub(crate) use log::stored::value_bytes_min;
 pub(crate) use pages::page_key;
+use partition_map::{PartitionMap, PartitionQueue};
 use quorums::Quorums;
 use snapshots::Snapshots;
+use timers::Timers;
+
+/// The time between two evictions of old results from all logs (`recent.rs`), in milliseconds.
+const EVICTION_MS: u64 = 1_000;
 
 /// The consensus logs of which one shard is a replica, and its requests to any log.
 #[derive(Debug, Default)]
 pub(crate) struct Consensus {
-    logs: BTreeMap<PartitionId, Box<ConsensusLog>>,
+    logs: PartitionMap<Box<ConsensusLog>>,
     pub(crate) client: LogClient,
     /// Logs that have something to do in this turn.
-    due: BTreeSet<PartitionId>,
+    due: PartitionQueue,
     /// Logs that wait for a record from the disk.
     stalled: BTreeSet<PartitionId>,
-    timers: BTreeSet<(Mono, PartitionId)>,
+    timers: Timers<PartitionId>,
     /// Whether the stored acceptor records were looked at since the start.
     has_started: bool,
     /// Tokens of corrupt records, until the layout says whether they are acceptor records.
@@ -129,6 +139,7 @@ pub(crate) struct Consensus {
     result_bytes: usize,
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
+    next_eviction: Option<Mono>,
     snapshots: Snapshots,
     pub(crate) page_cache: page_cache::PageCache,
     /// The size of the pages of collections, if it is not the usual one.
@@ -140,8 +151,8 @@ pub(crate) struct Consensus {
 impl Consensus {
     pub(crate) fn deadline(&self) -> Option<Mono> {
         // A probe is always due at once.
-        let timer = self.client.stalls.due.or(self.timers.first().map(|&(at, _)| at));
-        [timer, self.client.deadline(), self.snapshots.deadline].into_iter().flatten().min()
+        let timer = self.client.stalls.due.or(self.timers.deadline());
+        earliest([timer, self.next_eviction, self.client.deadline(), self.snapshots.deadline])
     }
 
     pub(crate) fn has_work(&self) -> bool {
@@ -164,7 +175,7 @@ impl Consensus {
 
     /// Takes the next log that has something to do in this turn.
     pub(crate) fn take_due(&mut self) -> Option<PartitionId> {
-        self.due.pop_first()
+        self.due.pop()
     }
 
     /// Makes every log that is led here look for a successor.
@@ -180,7 +191,7 @@ impl Consensus {
     /// nudged, because an entry whose leader has gone stays undecided until another one leads.
     pub(crate) fn finish_writes_to(&mut self, cx: &mut Context<'_>, bucket: BucketId) -> bool {
         let mut has_writes = false;
-        for (&id, log) in &self.logs {
+        for (id, log) in self.logs.iter() {
             if cx.partitions.owned(id).is_some_and(|owned| log.writes_to(bucket, owned.clock())) {
                 self.client.nudges.request_after_silence(id);
                 has_writes = true;
@@ -191,13 +202,13 @@ impl Consensus {
 
     /// A record has come from the disk.
     pub(crate) fn on_fetched(&mut self) {
-        self.due.append(&mut self.stalled);
+        self.due.extend(mem::take(&mut self.stalled));
     }
 
     /// The log of a partition, which runs in this turn.
     fn wake(&mut self, partition: PartitionId) -> &mut ConsensusLog {
-        self.due.insert(partition);
-        self.logs.entry(partition).or_default()
+        self.due.push(partition);
+        self.logs.entry(partition).get_or_insert_default()
     }
 
     pub(crate) fn on_message(
@@ -214,6 +225,16 @@ impl Consensus {
         if matches!(envelope.body, Body::AskRingEpoch) {
             let body = Body::RingEpoch(cx.view.ring_epoch());
             return send_to_log(cx, from, Envelope { partition, body });
+        }
+        // A log that exists finds out in its run whether this shard is still a replica.
+        if let Some(log) = self.logs.get_mut(partition)
+            && !matches!(envelope.body, Body::Submit { .. })
+        {
+            if !log.absorbs(cx, from, &envelope.body) {
+                log.receive(from, cx.now.mono, envelope);
+                self.due.push(partition);
+            }
+            return;
         }
         let is_replica = log_quorums(cx, partition).is_some();
         if let Body::Submit { call, ref mut job, .. } = envelope.body {
@@ -232,11 +253,15 @@ impl Consensus {
     }
 
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
-        while let Some(&(at, partition)) = self.timers.first()
-            && at <= cx.now.mono
-        {
-            self.timers.pop_first();
-            self.wake(partition).wake = None;
+        let now = cx.now.mono;
+        while let Some(partitions) = self.timers.take_fired(now) {
+            self.due.extend(partitions.into_iter().filter(|&id| {
+                self.logs.get_mut(id).is_some_and(|log| self.timers.rings(id, &mut log.alarm, now))
+            }));
+        }
+        if self.next_eviction.is_some_and(|due| due <= now) {
+            self.recent_bytes = self.logs.values_mut().map(|log| log.evict_recent(now)).sum();
+            self.next_eviction = (self.recent_bytes > 0).then(|| now.plus_ms(EVICTION_MS));
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
@@ -268,7 +293,7 @@ impl Consensus {
                 self.wake(partition).has_lost_data |= is_rebuilding;
             }
         }
-        let logs = self.logs.keys().copied();
+        let logs = self.logs.keys();
         let gone: Vec<_> = logs.filter(|&it| log_quorums(cx, it).is_none()).collect();
         self.due.extend(gone);
         for token in mem::take(&mut self.damaged) {
@@ -292,8 +317,8 @@ impl Consensus {
     pub(crate) fn leader_of(&self, partition: PartitionId, me: Option<NodeId>) -> Option<NodeId> {
         match &self.replication {
             Some(replication) => replication.primary,
-            None if self.logs.get(&partition).is_some_and(|log| log.has_leader()) => me,
-            None => self.client.leaders.get(&partition).copied(),
+            None if self.logs.get(partition).is_some_and(|log| log.has_leader()) => me,
+            None => self.client.leaders.get(partition).copied(),
         }
     }
 
@@ -326,15 +351,12 @@ impl Consensus {
         anti_entropy: &mut AntiEntropy,
         partition: PartitionId,
     ) -> Vec<(NodeId, Message)> {
-        let Entry::Occupied(mut slot) = self.logs.entry(partition) else { return Vec::new() };
-        let log = slot.get_mut();
+        let Some(log) = self.logs.get_mut(partition) else { return Vec::new() };
         self.result_bytes -= log.result_bytes();
         self.recent_bytes -= log.recent_bytes();
         let Some((quorums, me)) = log_quorums(cx, partition).zip(cx.view.me()) else {
-            if let Some(at) = log.wake {
-                self.timers.remove(&(at, partition));
-            }
-            for (caller, result) in slot.remove().close() {
+            for (caller, result) in self.logs.remove(partition).expect("it was just found").close()
+            {
                 let body = Body::Done { call: caller.call, result };
                 send_to_log(cx, caller.node, Envelope { partition, body });
             }
@@ -361,7 +383,8 @@ impl Consensus {
             is_stalled: false,
         };
         let wake = log.advance(&mut env);
-        let released = log.held_reads.release(env.owned(), env.now());
+        let released =
+            log.held_reads.since().map(|_| log.held_reads.release(env.owned(), env.now()));
         env.is_stalled |= log.held_reads.since().is_some();
         let replication = quorums.has_primary.then(|| log.replication(&env));
         // A locked key is released without a word, so a stalled log also polls.
@@ -369,26 +392,19 @@ impl Consensus {
         if poll.is_some() {
             self.stalled.insert(partition);
         }
-        let wake = wake.into_iter().chain(poll).min();
-        // A timer that fires early is cheaper than moving it for every request.
-        let wake = wake.map(|at| {
-            log.wake.filter(|it| *it > env.now().plus_ms(POLL_MS)).map_or(at, |it| it.min(at))
-        });
-        let scheduled = mem::replace(&mut log.wake, wake);
-        if scheduled != wake {
-            if let Some(at) = scheduled {
-                self.timers.remove(&(at, partition));
-            }
-            self.timers.extend(wake.map(|at| (at, partition)));
-        }
+        let (wake, now) = (earliest([wake, poll]), env.now());
+        self.timers.set(partition, &mut log.alarm, wake, now);
         if log.is_used || wake.is_some() {
             self.result_bytes += log.result_bytes();
             self.recent_bytes += log.recent_bytes();
         } else {
-            slot.remove();
+            self.logs.remove(partition);
+        }
+        if self.next_eviction.is_none() && self.recent_bytes > 0 {
+            self.next_eviction = Some(now.plus_ms(EVICTION_MS));
         }
         self.publish_replication(replication);
-        released
+        released.unwrap_or_default()
     }
 
     fn publish_replication(&mut self, replication: Option<Replication>) {
@@ -411,13 +427,13 @@ fn send_to_log(cx: &mut Context<'_>, to: NodeId, it: Envelope) {
 
 impl ConsensusLogs for Consensus {
     fn lacks_vote(&self, partition: PartitionId) -> bool {
-        self.logs.get(&partition).is_some_and(|log| log.lacks_vote())
+        self.logs.get(partition).is_some_and(|log| log.lacks_vote())
     }
 
     fn awaits_handover(&self, cx: &Context<'_>, partition: PartitionId) -> bool {
         let joint = log_quorums(cx, partition).filter(|quorums| quorums.target.is_some());
         joint.is_some_and(|quorums| {
-            let log = self.logs.get(&partition);
+            let log = self.logs.get(partition);
             !log.is_some_and(|log| log.is_handed_over(quorums.joint_epoch()))
         })
     }

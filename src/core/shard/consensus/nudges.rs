@@ -73,7 +73,7 @@ impl Consensus {
             && let Some(partition) = self.client.nudges.queue.pop_front()
         {
             self.client.nudges.queued.remove(&partition);
-            let log = self.logs.get(&partition).map(Box::as_ref);
+            let log = self.logs.get(partition).map(Box::as_ref);
             let needs_ballot =
                 |quorums| log.is_some_and(|log: &ConsensusLog| log.needs_ballot(&quorums));
             let is_needed = super::log_quorums(cx, partition).is_some_and(needs_ballot);

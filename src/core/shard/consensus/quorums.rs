@@ -52,6 +52,8 @@ pub(super) struct Quorums<'a> {
     pub(super) partitions: u16,
     pub(super) has_primary: bool,
     ring_epoch: u64,
+    /// Whether the partition has two replica sets, in any stage of a ring change.
+    is_changing: bool,
     /// The replica set that serves reads, and that may lead.
     pub(super) current: &'a [NodeId],
     /// The replica set that data is being copied to.
@@ -62,6 +64,7 @@ impl<'a> Quorums<'a> {
     /// `None` if the layout has no such partition.
     pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
         let layout = view.layout()?;
+        let other = layout.joint_replica_set(partition);
         Some(Self {
             layout,
             partition,
@@ -69,7 +72,8 @@ impl<'a> Quorums<'a> {
             has_primary: view.has_primary(),
             ring_epoch: layout.ring_epoch().into(),
             current: layout.table.get(usize::from(partition.0))?,
-            target: view.joint_replicas(partition).filter(|_| layout.stage() == Some(Stage::Joint)),
+            is_changing: other.is_some(),
+            target: other.filter(|_| layout.stage() == Some(Stage::Joint)),
         })
     }
 
@@ -121,7 +125,7 @@ impl<'a> Quorums<'a> {
 
     /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
     pub(super) fn allows_shortcuts(&self) -> bool {
-        self.layout.has_level_4() && self.layout.joint_replica_set(self.partition).is_none()
+        self.layout.has_level_4() && !self.is_changing
     }
 
     pub(super) fn majority(&self) -> usize {
@@ -142,9 +146,12 @@ impl<'a> Quorums<'a> {
     /// Whether the replicas for which `holds` is true can decide an entry in this ballot.
     pub(super) fn is_quorum(&self, ballot: Ballot, holds: impl Fn(NodeId) -> bool) -> bool {
         let is_joint = ballot.epoch == self.joint_epoch();
-        let target = self.target.filter(|_| is_joint);
-        is_joint == target.is_some()
-            && Quorum::majority(self.current).joint_with(target).is_met(holds)
+        let majority = Quorum::majority(self.current);
+        if is_joint {
+            self.target.is_some() && majority.joint_with(self.target).is_met(holds)
+        } else {
+            majority.is_met(holds)
+        }
     }
 
     /// Whether the replicas for which `holds` is true suffice for the level of a request from

@@ -27,6 +27,8 @@ use crate::time::{Hlc, Mono};
 
 /// The memory that an entry's results take besides their encoding, in bytes.
 const OVERHEAD_BYTES: usize = 96;
+/// The entries for which an idle log keeps room.
+const IDLE_CAPACITY: usize = 4;
 
 /// The key of the item that carries them.
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), RESULT_BUCKET, Bytes::new()));
@@ -98,8 +100,8 @@ impl RecentResults {
     }
 
     /// Drops the results that are old, or too many beside the `other_bytes` of the shard's other
-    /// logs. Returns when the newest ones expire.
-    pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) -> Option<Mono> {
+    /// logs.
+    pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) {
         loop {
             let is_crowded = self.bytes + other_bytes > LOG_RECENT_BYTES_MAX;
             let Some(cached) = self.entries.pop_front_if(|it| is_crowded || it.expiry <= now)
@@ -110,9 +112,8 @@ impl RecentResults {
             self.forgotten_ms = self.forgotten_ms.max(cached.newest_ms);
         }
         if self.entries.is_empty() {
-            self.entries.shrink_to_fit();
+            self.entries.shrink_to(IDLE_CAPACITY);
         }
-        self.entries.back().map(|cached| cached.expiry)
     }
 }
 

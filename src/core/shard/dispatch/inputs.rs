@@ -3,6 +3,8 @@
 //! The order of the calls is part of a shard's behaviour: it decides the order of its messages and
 //! of its random draws.
 
+use std::collections::VecDeque;
+
 use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
 use crate::causality::NodeId;
@@ -20,6 +22,7 @@ use crate::shard::features::search::feed;
 use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
 };
+use crate::shard::protocol::consensus::Envelope;
 use crate::shard::protocol::{CallId, Input, Message, Nack, Relay};
 use crate::shard::replica::Forwards;
 use crate::shard::replication::batch::locks::Address;
@@ -80,6 +83,32 @@ impl Features {
             Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
             Input::Sick(_) => sentinel::on_view(cx, &mut self.redis, &self.consensus),
         }
+        self.finish_step(cx);
+    }
+
+    /// Routes the consensus messages at the front of `inputs`.
+    pub(crate) fn on_consensus_inputs(
+        &mut self,
+        cx: &mut Context<'_>,
+        inputs: &mut VecDeque<Input>,
+    ) {
+        let own_epoch = cx.view.ring_epoch();
+        while let Some(Input::Peer { from, message }) =
+            inputs.pop_front_if(|it| it.is_consensus_message())
+            && let Some((epoch, envelope)) = message.into_consensus()
+        {
+            if epoch == own_epoch {
+                self.on_consensus(cx, from, envelope);
+            } else {
+                self.on_peer(cx, from, Message::Consensus(envelope).fenced(epoch));
+            }
+        }
+        self.finish_step(cx);
+    }
+
+    /// Does what the inputs of a step have queued.
+    #[inline]
+    fn finish_step(&mut self, cx: &mut Context<'_>) {
         self.run_loopback(cx);
         if !self.disk_queue.is_empty() {
             self.run_disk_queue(cx);
@@ -224,10 +253,7 @@ impl Features {
                 self.locks.on_apply(cx, from, call, batch, parts);
             }
             Message::Release { batch, .. } => self.locks.on_release(cx, from, batch),
-            Message::Consensus(mut envelope) => {
-                self.redis.attach_scripts(&mut envelope);
-                self.consensus.on_message(cx, &mut self.forwards, from, envelope);
-            }
+            Message::Consensus(envelope) => self.on_consensus(cx, from, envelope),
             Message::Page { .. } => self.pages.begin(cx, from, message, false),
             Message::Count { call, partition, bucket } => {
                 count::on_count(cx, from, call, partition, bucket);
@@ -275,6 +301,11 @@ impl Features {
             }
             Message::Hint { .. } => self.hints.on_hint(cx, from, message),
         }
+    }
+
+    fn on_consensus(&mut self, cx: &mut Context<'_>, from: NodeId, mut envelope: Box<Envelope>) {
+        self.redis.attach_scripts(&mut envelope);
+        self.consensus.on_message(cx, &mut self.forwards, from, envelope);
     }
 
     fn on_relay(&mut self, cx: &mut Context<'_>, from: NodeId, relay: Relay) {
@@ -470,8 +501,8 @@ impl Features {
                 for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {
                     self.on_message(cx, from, message);
                 }
-                self.run_loopback(cx);
             }
+            self.run_loopback(cx);
             while self.consensus.start_nudge(cx) {
                 self.run_loopback(cx);
             }

@@ -45,7 +45,7 @@ use crate::shard::replication::{
     SharedReads, SiteLags, Sweeper,
 };
 use crate::shard::view::ShardView;
-use crate::time::{ClockCheck, ClockRange, Mono, Now};
+use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
 use disk_queue::DiskQueue;
 pub(crate) use inputs::Features;
 use observers::Observers;
@@ -167,6 +167,25 @@ impl Shard {
         cx.end_step();
     }
 
+    /// Handles all consensus messages at the front of `inputs` in one step.
+    pub(crate) fn step_consensus(
+        &mut self,
+        now: Now,
+        inputs: &mut VecDeque<Input>,
+        table: &mut dyn Table,
+        out: &mut Output,
+    ) {
+        self.shared.clocks.advance(now);
+        let mut cx = self.shared.context(now, table, out);
+        self.features.on_consensus_inputs(&mut cx, inputs);
+        cx.end_step();
+    }
+
+    /// Whether the shard goes on with something once its puts are durable.
+    pub(crate) fn continues_after_sync(&self) -> bool {
+        self.shared.loopback.awaits_put_after(Seq(0))
+    }
+
     /// When a `Tick` is due at the latest.
     pub fn deadline(&self) -> Option<Mono> {
         let due = [
@@ -189,7 +208,7 @@ impl Shard {
             self.features.reads.deadline(),
             self.features.sweeper.deadline(),
         ];
-        due.into_iter().flatten().min()
+        earliest(due)
     }
 
     /// Tells the shard how late the next `Tick` is, which shows how busy its thread is.

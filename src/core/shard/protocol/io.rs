@@ -69,6 +69,11 @@ pub enum Input {
 }
 
 impl Input {
+    #[inline]
+    pub(crate) fn is_consensus_message(&self) -> bool {
+        matches!(self, Self::Peer { message, .. } if message.as_consensus().is_some())
+    }
+
     /// For a single-key request or a replicated write, the key's token and whether it is a read.
     pub fn key(&self) -> Option<(Token, bool)> {
         match self {

@@ -22,11 +22,16 @@ pub(crate) use quorum::{Demand, Quorum};
 pub(crate) use replica_set::{KeyPlacement, REPLICA_SET_MAX, ReplicaSet, Routing};
 use sites::SiteIndex;
 
+/// Up to so many nodes, a scan is faster than a binary search.
+const SCANNED_NODES_MAX: usize = 8;
+
 /// The newest view that a shard has been given. It is empty until the first one arrives.
 #[derive(Debug, Default)]
 pub(crate) struct ShardView {
     view: Option<Arc<View>>,
     sites: SiteIndex,
+    /// The ids of the nodes that [`View::reaches`], sorted as numbers. Each request asks many times.
+    reachable: Vec<u128>,
     /// See [`Input::Sick`](super::Input::Sick).
     pub(crate) sick: BTreeSet<NodeId>,
     /// The members that report a full disk or full memory.
@@ -37,6 +42,10 @@ impl ShardView {
     /// Takes a new view, and returns the one before.
     pub(crate) fn replace(&mut self, view: &Arc<View>) -> Option<Arc<View>> {
         self.sites = SiteIndex::of(view);
+        let nodes = view.members.keys().chain([&view.me]).filter(|&&node| view.reaches(node));
+        self.reachable = nodes.map(|node| u128::from_le_bytes(node.0)).collect();
+        self.reachable.sort_unstable();
+        self.reachable.dedup();
         self.view.replace(Arc::clone(view))
     }
 
@@ -67,7 +76,12 @@ impl ShardView {
 
     /// Whether requests may be sent to `node` now.
     pub(crate) fn reaches(&self, node: NodeId) -> bool {
-        self.get().is_some_and(|view| view.reaches(node))
+        let id = u128::from_le_bytes(node.0);
+        if self.reachable.len() <= SCANNED_NODES_MAX {
+            self.reachable.contains(&id)
+        } else {
+            self.reachable.binary_search(&id).is_ok()
+        }
     }
 
     /// The replica set of a partition; `None` if there is no layout or no such partition.

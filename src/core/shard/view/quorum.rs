@@ -95,6 +95,7 @@ impl Demand {
         request
     }
 
+    #[inline]
     fn size(self, replicas: usize) -> usize {
         let by_level = self.level.level().required(replicas);
         self.number.map_or(by_level, |it| usize::from(it).min(replicas))
@@ -152,8 +153,10 @@ impl<'a> Quorum<'a> {
     }
 
     /// A majority of all replicas, whatever their sites.
+    #[inline]
     pub(crate) fn majority(replicas: &'a [NodeId]) -> Self {
-        Self::within(Scope::All, Demand::MAJORITY, replicas)
+        let demand = Demand::MAJORITY;
+        Self { demand, scope: Scope::All, replicas, size: demand.size(replicas.len()), joint: None }
     }
 
     /// A majority of the replicas in the site of `node`.
@@ -214,6 +217,7 @@ impl<'a> Quorum<'a> {
     }
 
     /// The replicas for which `has` holds; in a joint quorum, of the set that has fewer.
+    #[inline]
     pub(crate) fn count(self, has: impl Fn(NodeId) -> bool) -> usize {
         if self.is_flat() {
             return self.replicas.iter().filter(|&&node| has(node)).count();
@@ -228,6 +232,7 @@ impl<'a> Quorum<'a> {
     }
 
     /// How many more nodes it needs besides those for which `has` holds.
+    #[inline]
     pub(crate) fn missing(self, has: impl Fn(NodeId) -> bool) -> usize {
         if self.is_flat() {
             return self.size.saturating_sub(self.count(has));
@@ -247,6 +252,7 @@ impl<'a> Quorum<'a> {
         self.sets().map(missing).max().unwrap_or(0)
     }
 
+    #[inline]
     pub(crate) fn is_met(self, has: impl Fn(NodeId) -> bool) -> bool {
         self.missing(has) == 0
     }

@@ -55,7 +55,7 @@ impl Consensus {
                 Some((_, AtOnce::Proposed)) => {
                     submission.open.extend(cx.view.me().map(|me| (0, me, cx.now.mono)));
                     (submission.attempts, submission.job.id) = (1, None);
-                    submission.wait_until(&mut self.client, None);
+                    submission.wait_until(cx, &mut self.client, None);
                 }
             }
         }
@@ -68,7 +68,7 @@ impl Consensus {
         submission: &mut Submission,
     ) -> Option<AtOnce> {
         let partition = submission.partition;
-        let log = self.logs.get_mut(&partition).filter(|_| !self.due.contains(&partition))?;
+        let log = self.logs.get_mut(partition).filter(|_| !self.due.contains(partition))?;
         let (quorums, me) = log_quorums(cx, partition).zip(cx.view.me())?;
         let caller = Caller {
             node: me,

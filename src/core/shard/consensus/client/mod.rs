@@ -9,16 +9,19 @@
 mod at_once;
 pub(crate) mod routing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand::RngExt;
+use smallvec::SmallVec;
 
 use super::absent;
 use super::collector::Collector;
 use super::log::REQUEST_ROUND_TRIPS;
 use super::nudges::Nudges;
+use super::partition_map::PartitionMap;
 use super::quorums::Quorums;
 use super::stalls::Stalls;
+use super::timers::{Alarm, Timers};
 use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -32,7 +35,7 @@ use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
 use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 
 /// Shortest pause before another attempt, once a request has been passed on twice.
 const BACKOFF_MS: u64 = 20;
@@ -46,9 +49,9 @@ pub(crate) struct LogClient {
     pub(super) collector: Collector,
     pub(crate) stalls: Stalls,
     pending: BTreeMap<OperationId, Box<Submission>>,
-    timers: BTreeSet<(Mono, OperationId)>,
+    timers: Timers<OperationId>,
     /// The node that led each partition last, as far as this shard knows.
-    pub(super) leaders: BTreeMap<PartitionId, NodeId>,
+    pub(super) leaders: PartitionMap<NodeId>,
     /// Whether a secondary refuses writes instead of forwarding them.
     pub(crate) redirects: bool,
 }
@@ -62,10 +65,10 @@ struct Submission {
     continuation: Continuation,
     deadline: Mono,
     /// When the next attempt is made, or the deadline.
-    wake: Mono,
+    alarm: Alarm,
     attempts: u16,
     /// The attempts that have no answer, and where and when they went.
-    open: Vec<(u16, NodeId, Mono)>,
+    open: SmallVec<[(u16, NodeId, Mono); 1]>,
     /// Whether an attempt that is not open any more may have been applied.
     is_uncertain: bool,
     /// Whether it may outlast the results that replicas keep for retries.
@@ -91,22 +94,19 @@ impl LogClient {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.timers.first().map(|&(at, _)| at).into_iter().chain(self.collector.deadline()).min()
+        earliest([self.timers.deadline(), self.collector.deadline()])
     }
 
     pub(super) fn set_leader(&mut self, partition: PartitionId, node: NodeId) {
-        self.leaders.insert(partition, node);
+        *self.leaders.entry(partition) = Some(node);
     }
 
     fn wait(&mut self, submission: Box<Submission>) {
-        self.timers.insert((submission.wake, submission.id));
         self.pending.insert(submission.id, submission);
     }
 
     fn take(&mut self, id: OperationId) -> Option<Box<Submission>> {
-        let submission = self.pending.remove(&id)?;
-        self.timers.remove(&(submission.wake, id));
-        Some(submission)
+        self.pending.remove(&id)
     }
 }
 
@@ -121,14 +121,21 @@ pub(super) fn on_answer(
     if let Some(submission) = client.take(id) {
         submission.on_answer(cx, client, (attempt, from), result);
     }
+    if client.pending.is_empty() {
+        client.timers.clear();
+    }
 }
 
 pub(super) fn on_timer(cx: &mut Context<'_>, client: &mut LogClient) {
-    while let Some(&(at, id)) = client.timers.first()
-        && at <= cx.now.mono
-    {
-        let submission = client.take(id).expect("a timer has its request");
-        submission.on_timer(cx, client);
+    while let Some(ids) = client.timers.take_fired(cx.now.mono) {
+        for id in ids {
+            if let Some(waiting) = client.pending.get_mut(&id)
+                && client.timers.rings(id, &mut waiting.alarm, cx.now.mono)
+                && let Some(submission) = client.take(id)
+            {
+                submission.on_timer(cx, client);
+            }
+        }
     }
 }
 
@@ -139,7 +146,7 @@ pub(super) fn on_view(cx: &mut Context<'_>, client: &mut LogClient) {
     let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
     for id in ids {
         let Some(mut submission) = client.take(id) else { continue };
-        submission.open.retain(|&(_, node, _)| cx.view.reaches(node));
+        submission.open.retain(|&mut (_, node, _)| cx.view.reaches(node));
         submission.on_uncertainty(cx, client);
     }
 }
@@ -153,9 +160,9 @@ impl Submission {
             job,
             continuation,
             deadline,
-            wake: deadline,
+            alarm: Alarm::default(),
             attempts: 0,
-            open: Vec::new(),
+            open: SmallVec::new(),
             is_uncertain: false,
             is_prolonged: false,
             sends_sources: false,
@@ -222,7 +229,7 @@ impl Submission {
         // The only replica has not lost a request from its own node, and would do the work twice.
         let is_local = quorums.is_single() && cx.view.is_me(node);
         let again = (self.is_repeatable() && !is_local).then(|| now.plus_ms(retry_ms << doublings));
-        self.wait_until(client, again);
+        self.wait_until(cx, client, again);
     }
 
     /// The job as the next attempt sends it to a node.
@@ -245,10 +252,13 @@ impl Submission {
     /// The replica to ask. At least one can be reached.
     fn choose(&mut self, cx: &Context<'_>, client: &LogClient, quorums: &Quorums<'_>) -> NodeId {
         let me = cx.view.me().filter(|_| quorums.has_primary);
-        let leader = client.leaders.get(&self.partition).copied();
+        let leader = client.leaders.get(self.partition).copied();
         let is_usable = |node: &NodeId| quorums.current.contains(node) && cx.view.reaches(*node);
         if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(client, quorums)) {
             return me;
+        }
+        if let Some(leader) = leader.filter(|it| is_usable(it) && !self.avoid.contains(it)) {
+            return leader;
         }
         // The coordinators of a site try the replicas in the same order, so they agree on a leader.
         // Their own site comes first, so the site that first uses a partition gets its leader.
@@ -262,8 +272,14 @@ impl Submission {
         })
     }
 
-    fn wait_until(mut self: Box<Self>, client: &mut LogClient, again: Option<Mono>) {
-        self.wake = again.map_or(self.deadline, |again| again.min(self.deadline));
+    fn wait_until(
+        mut self: Box<Self>,
+        cx: &Context<'_>,
+        client: &mut LogClient,
+        again: Option<Mono>,
+    ) {
+        let due = again.map_or(self.deadline, |again| again.min(self.deadline));
+        client.timers.set(self.id, &mut self.alarm, Some(due), cx.now.mono);
         client.wait(self);
     }
 
@@ -301,7 +317,7 @@ impl Submission {
                 if !std::mem::replace(&mut self.is_prolonged, true) {
                     self.deadline = self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS);
                 }
-                self.wait_until(client, None);
+                self.wait_until(cx, client, None);
             }
             Done::Refused(fault) => self.on_refusal(cx, client, fault),
             Done::Unknown => self.on_uncertainty(cx, client),
@@ -362,7 +378,11 @@ impl Submission {
 
     fn on_refusal(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient, fault: Fault) {
         self.refusal = Some(fault);
-        if self.open.is_empty() { self.give_up(cx, client) } else { self.wait_until(client, None) }
+        if self.open.is_empty() {
+            self.give_up(cx, client)
+        } else {
+            self.wait_until(cx, client, None)
+        }
     }
 
     fn retry(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
@@ -370,7 +390,7 @@ impl Submission {
             return self.attempt_in_time(cx, client);
         }
         let pause_ms = cx.random.random_range(BACKOFF_MS..3 * BACKOFF_MS);
-        self.wait_until(client, Some(cx.now.mono.plus_ms(pause_ms)));
+        self.wait_until(cx, client, Some(cx.now.mono.plus_ms(pause_ms)));
     }
 
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
@@ -378,7 +398,7 @@ impl Submission {
             && attempt + 1 == self.attempts
         {
             if cx.now.mono < self.deadline && cx.is_busy(Work::Write, node, sent) {
-                return self.wait_until(client, Some(cx.recheck_at()));
+                return self.wait_until(cx, client, Some(cx.recheck_at()));
             }
             let moves_on = self.open.len() > 1 || self.quorums(cx.view).has_primary;
             if moves_on && !self.avoid.contains(&node) {
@@ -395,7 +415,7 @@ impl Submission {
         {
             self.attempt(cx, client);
         } else if now < self.deadline && !self.open.is_empty() {
-            self.wait_until(client, None);
+            self.wait_until(cx, client, None);
         } else {
             self.give_up(cx, client);
         }
@@ -405,10 +425,10 @@ impl Submission {
     fn pass_over_silent(&self, client: &mut LogClient, quorums: &Quorums<'_>) {
         let mut asked = self.open.iter().map(|&(_, node, _)| node);
         let Some(silent) = asked.next() else { return };
-        if client.leaders.get(&self.partition).is_none_or(|&leader| leader == silent) {
+        if client.leaders.get(self.partition).is_none_or(|&leader| leader == silent) {
             match asked.find(|&node| node != silent).filter(|_| !quorums.has_primary) {
                 Some(next) => client.set_leader(self.partition, next),
-                None => _ = client.leaders.remove(&self.partition),
+                None => _ = client.leaders.remove(self.partition),
             }
         }
     }

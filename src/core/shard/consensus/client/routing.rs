@@ -26,7 +26,7 @@ impl Consensus {
     /// Whether this shard has the only replica of a partition and its log has nothing under way. A
     /// plain write is then ordered with the log as it is, and saves an fsync.
     fn is_alone_and_idle(&self, cx: &Context<'_>, place: &KeyPlacement) -> bool {
-        let log = self.logs.get(&place.partition);
+        let log = self.logs.get(place.partition);
         place.replica_set.len() == 1
             && !self.snapshots.has(place.partition)
             && cx.view.joint_replicas(place.partition).is_none()

@@ -88,11 +88,15 @@ impl Handoff {
         self.leaves_by.is_some()
     }
 
+    pub(super) fn is_under_way(&self) -> bool {
+        self.is_leaving() || self.yields_to.is_some()
+    }
+
     /// Whether requests stay queued, because a successor may soon run them.
     pub(super) fn holds_requests(&self, env: &Env<'_, '_>, term: &Term) -> bool {
         let is_unheard = |node| env.cx.view.reaches(node) && term.member(node).answered == 0;
-        let is_inquiring = env.is_full()
-            && env.now().ms_since(term.since) < INQUIRY_MS + 2 * env.round_trip_ms()
+        let is_inquiring = env.now().ms_since(term.since) < INQUIRY_MS + 2 * env.round_trip_ms()
+            && env.is_full()
             && env.quorums.count(is_unheard) > 0;
         self.is_leaving() || is_inquiring
     }

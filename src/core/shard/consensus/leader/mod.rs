@@ -28,10 +28,11 @@ use super::env::Env;
 use super::log::Replica;
 use crate::causality::NodeId;
 use crate::marks::sometimes;
+use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::{
     Ballot, Done, LogEntry, Phase, Progress, Survivor, VoterStatus,
 };
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 pub(super) use alone::AtOnce;
 use campaign::Promise;
 use former::FormerReplicas;
@@ -94,11 +95,15 @@ impl Leader {
         self.decide(env, replica);
         self.load_cold_pages(env);
         while self.advance_round(env, replica)? {}
-        if self.has_requests() {
+        if !env.quorums.allows_shortcuts() && self.has_requests() {
             self.former_replicas.ask(env);
         }
-        self.replies.release(env, &self.proposer.term, &self.former_replicas);
-        self.requests.wake_clients(env);
+        if !self.replies.is_empty() {
+            self.replies.release(env, &self.proposer.term, &self.former_replicas);
+        }
+        if !self.requests.blocked.is_idle() {
+            self.requests.wake_clients(env);
+        }
         self.proposer.broadcast(env, &self.round, self.activity(env));
         Ok(())
     }
@@ -107,10 +112,13 @@ impl Leader {
     pub(super) fn deadline(&self, has_primary: bool) -> Option<Mono> {
         let sweep = (has_primary || !self.is_idle()).then_some(self.next_sweep);
         let broadcast = self.proposer.deadline(has_primary);
-        [sweep, broadcast, self.requests.blocked.deadline()].into_iter().flatten().min()
+        earliest([sweep, broadcast, self.requests.blocked.deadline()])
     }
 
     pub(super) fn submit(&mut self, env: &mut Env<'_, '_>, waiter: Waiter) {
+        if self.next_sweep <= env.now() && !self.has_requests() {
+            self.next_sweep = env.now().plus_ms(POLL_MS);
+        }
         self.requests.submit(env, waiter);
     }
 
@@ -150,7 +158,7 @@ impl Leader {
         if progress.ballot != self.proposer.term.ballot {
             return;
         }
-        self.proposer.time_answer(env, from, progress.serial);
+        self.proposer.time_answer(env.cx, from, progress.serial);
         self.proposer.term.on_progress((from, env.now()), &progress, headroom);
         if let RoundState::ReadingMajority(_, read) = &mut self.round
             && progress.status == VoterStatus::Voter
@@ -161,6 +169,32 @@ impl Leader {
         if let Some(clock) = progress.clock.filter(|_| from != env.me) {
             env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
         }
+    }
+
+    /// Takes an ordinary answer that arrives after its round is over, as the last replica's does.
+    /// Returns `false` if the leader may have to act on it.
+    pub(super) fn on_late_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        progress: &Progress,
+    ) -> bool {
+        let is_late = self.is_idle()
+            && self.proposer.deadline(false).is_none()
+            && self.round.offer().is_none()
+            && progress.ballot == self.proposer.term.ballot
+            && progress.status == VoterStatus::Voter
+            && progress.clock.is_none();
+        if is_late {
+            self.proposer.time_answer(cx, from, progress.serial);
+            self.proposer.term.on_progress((from, cx.now.mono), progress, None);
+        }
+        is_late
+    }
+
+    /// Whether a handoff has begun, or a successor was named.
+    pub(super) fn has_handoff(&self) -> bool {
+        self.handoff.is_under_way()
     }
 
     /// Returns the ballot and the successor if the leader should step down now.
@@ -255,7 +289,7 @@ impl Leader {
         if is_outdated && !env.quorums.has_primary && !self.has_requests() {
             return Err(Resign(None));
         }
-        let wants_joint = term.is_ready_for_joint_ballot(env);
+        let wants_joint = env.quorums.target.is_some() && term.is_ready_for_joint_ballot(env);
         if is_outdated || wants_joint || term.has_new_ticket() {
             self.proposer.begin_ballot(env, replica, wants_joint);
             self.reset_round();
@@ -294,13 +328,17 @@ impl Leader {
     fn decide(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
         if let Some(id) = self.proposer.decide(env, replica) {
             self.replies.on_decided(id);
-            self.requests.requeue(self.replies.take_offered());
+            if self.replies.has_offer() {
+                self.requests.requeue(self.replies.take_offered());
+            }
             self.proposer.announce_decision(env, replica, id, &self.replies);
         }
     }
 
     fn load_cold_pages(&mut self, env: &mut Env<'_, '_>) {
-        self.requests.load_cold_pages(env);
+        if self.requests.cold_len() > 0 {
+            self.requests.load_cold_pages(env);
+        }
         let may_resume = self.requests.cold_len() > 0 || self.requests.front().is_some();
         if matches!(self.round, RoundState::Paused(..)) && !may_resume {
             self.round = RoundState::Idle;

@@ -159,18 +159,23 @@ impl Replies {
             let can_reply_early = round.can_reply_before_followers_apply
                 && quorums.allows_shortcuts()
                 && env.has_applied(round.upto);
-            let is_due = |pending: &mut PendingReply| {
+            let is_readable = |env: &Env<'_, '_>, pending: &PendingReply| {
                 let request = (pending.caller.node, pending.copies);
                 let is_in_sites = quorums.covers_sites(view, term.ballot, request, has_applied)
                     || planted(ExtraBug::LogReplySkipsSite);
-                let is_readable = is_in_sites && former.allow_reply(env, request);
-                pending.copies.number().min(replicas) <= copies && is_readable
-                    || can_reply_early && pending.copies == Copies::Any(1)
-                    || planted(Bug::LogReplyBeforeApplied)
+                pending.copies.number().min(replicas) <= copies
+                    && is_in_sites
+                    && former.allow_reply(env, request)
             };
-            let due: Vec<PendingReply> = round.pending.extract_if(.., is_due).collect();
-            for pending in due {
-                pending.send(env, copies, Seq(0));
+            for pending in std::mem::take(&mut round.pending) {
+                if can_reply_early && pending.copies == Copies::Any(1)
+                    || is_readable(env, &pending)
+                    || planted(Bug::LogReplyBeforeApplied)
+                {
+                    pending.send(env, copies, Seq(0));
+                } else {
+                    round.pending.push(pending);
+                }
             }
         }
         self.0.retain(|round| !round.pending.is_empty());

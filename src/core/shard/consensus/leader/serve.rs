@@ -24,6 +24,17 @@ impl Leader {
     ) -> Result<bool, Resign> {
         self.requests.release_held(env.now(), self.round.is_reading());
         let Some(head) = self.prepare_round(env, replica)? else { return Ok(false) };
+        self.continue_round(env, replica, head)
+    }
+
+    /// Its states are large, so it stays out of the many runs of a leader that have no round.
+    #[inline(never)]
+    fn continue_round(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        head: Head,
+    ) -> Result<bool, Resign> {
         let mut state = std::mem::take(&mut self.round);
         if !state.is_reading() {
             state = state.begin(env, self.requests.take_for_round(), head.id);
@@ -109,7 +120,9 @@ impl Leader {
     ) -> Result<RoundState, Resign> {
         match read.advance(env, &mut round) {
             Ok(count) => {
-                self.requests.requeue(round.waiters.split_off(count));
+                if count < round.waiters.len() {
+                    self.requests.requeue(round.waiters.split_off(count));
+                }
                 round.snapshot.hlc = env.cx.timestamp();
                 Ok(self.choose_check(env, round))
             }

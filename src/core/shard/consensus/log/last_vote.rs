@@ -32,6 +32,8 @@ pub(crate) enum LastVote {
     /// There is none, or it needs no attention.
     #[default]
     Settled,
+    /// It is tiny and applied. It needs no timer, and drops its values with the recent results.
+    Applied,
     /// It is applied or still expected to be, and is looked at again at this time.
     Recent(Mono),
     /// Nobody has said for too long whether it was decided.
@@ -62,8 +64,7 @@ pub(crate) fn settle(
         }
         LastVote::Settled
     } else if may_stay && follower.recent.bytes() > 0 {
-        // The log runs again when those results expire, so it needs no timer for this.
-        LastVote::Settled
+        LastVote::Applied
     } else if env.now() < due {
         LastVote::Recent(due)
     } else if env.cx.is_busy(Work::Write, vote.0.node, acceptor.voted_at()) {

@@ -17,18 +17,20 @@ use super::env::Env;
 use super::leader::{AtOnce, BUSY_MS, Caller, Leader, POLL_MS, Resign, Waiter, survivors};
 use super::quorums::Quorums;
 use super::results::ResultCache;
+use super::timers::Alarm;
 use super::unchanged;
 use crate::api::{Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::cluster::LayoutRingExt;
 use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
-use crate::shard::calls::Work;
+use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
 };
 use crate::shard::replica::{Duty, HeldReads};
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 use acceptor::Acceptor;
 use election::Election;
 use follower::Follower;
@@ -66,8 +68,7 @@ pub(super) struct ConsensusLog {
     pub(super) has_lost_data: bool,
     /// The stored acceptor record may be corrupt.
     pub(super) is_damaged: bool,
-    /// Its entry among the timers.
-    pub(super) wake: Option<Mono>,
+    pub(super) alarm: Alarm,
 }
 
 /// The state that every replica has, whether it leads or not.
@@ -136,12 +137,13 @@ impl ConsensusLog {
         {
             self.leader = replica.hasten_decision(env, since);
         }
+        let had_leader = self.leader.is_some();
         // A leader deletes the values that have expired by its clock.
         if let Some(leader) = self.leader.take_if(|_| !env.cx.may(Duty::JudgeExpiry)) {
             leader.resign(env, None);
         }
         self.leader = self.leader.take().and_then(|leader| replica.lead(env, leader));
-        if self.leader.is_none() && !has_primary {
+        if had_leader && self.leader.is_none() && !has_primary {
             replica.results = ResultCache::default();
         }
         let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
@@ -157,11 +159,37 @@ impl ConsensusLog {
         }
         let settling = match replica.last_vote {
             LastVote::Recent(due) => Some(due),
-            LastVote::Settled | LastVote::Pending => None,
+            LastVote::Settled | LastVote::Applied | LastVote::Pending => None,
         };
-        let evicting = replica.follower.recent.evict(env.now(), env.other_recent_bytes);
+        replica.follower.recent.evict(env.now(), env.other_recent_bytes);
         let (torn, nudging) = (replica.watch_torn_trees(env), replica.nudge(env));
-        [leading, watching, settling, evicting, tending, torn, nudging].into_iter().flatten().min()
+        earliest([leading, watching, settling, tending, torn, nudging])
+    }
+
+    /// Takes a message for which the log need not run, and returns whether this was one.
+    pub(super) fn absorbs(&mut self, cx: &mut Context<'_>, from: NodeId, body: &Body) -> bool {
+        let (Body::Progress(progress), Some(leader)) = (body, &mut self.leader) else {
+            return false;
+        };
+        // Even an idle leader acts on answers if it is a primary, or has to hand its log over.
+        // Then the answer is taken a second time, which changes nothing.
+        self.inbox.is_empty()
+            && leader.on_late_progress(cx, from, progress)
+            && !cx.view.has_primary()
+            && cx.view.layout().is_some_and(|layout| layout.stage().is_none())
+            && cx.reason_to_avoid(Duty::LeadLog).is_none()
+    }
+
+    /// Drops the old results that exist only in memory, and returns the bytes of the others.
+    pub(super) fn evict_recent(&mut self, now: Mono) -> usize {
+        if let Some(replica) = &mut self.replica {
+            replica.follower.recent.evict(now, 0);
+            if replica.last_vote == LastVote::Applied && replica.follower.recent.bytes() == 0 {
+                replica.acceptor.drop_values();
+                replica.last_vote = LastVote::Settled;
+            }
+        }
+        self.recent_bytes()
     }
 
     /// Lets a lone leader run a request at once. Also returns whether the log has more to do.
@@ -296,13 +324,17 @@ impl Replica {
 
     /// Lets this replica's leader work. Returns it, unless it has stepped down.
     fn lead(&mut self, env: &mut Env<'_, '_>, mut leader: Box<Leader>) -> Option<Box<Leader>> {
-        let mut handoff = leader.hand_off(env);
+        let is_unfit = env.unfit().is_some();
+        let hand_off = |leader: &mut Leader, env: &Env<'_, '_>| {
+            if is_unfit || leader.has_handoff() { leader.hand_off(env) } else { None }
+        };
+        let mut handoff = hand_off(&mut leader, env);
         if handoff.is_none() {
             if let Err(Resign(next)) = leader.advance(env, self) {
                 leader.resign(env, next);
                 return None;
             }
-            handoff = leader.hand_off(env);
+            handoff = hand_off(&mut leader, env);
         }
         let Some((ballot, successor)) = handoff else { return Some(leader) };
         self.on_hand_off(ballot, successor, env.now());

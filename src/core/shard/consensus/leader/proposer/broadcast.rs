@@ -13,7 +13,7 @@ use crate::shard::consensus::leader::offer::Offer;
 use crate::shard::consensus::leader::round::RoundState;
 use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{Append, Body, EntryId, LogEntry, Phase};
-use crate::time::Mono;
+use crate::time::{Mono, earliest};
 
 /// The shortest time after which an entry or a read is sent again, in milliseconds, ...
 const RESEND_MS: u64 = 100;
@@ -85,7 +85,7 @@ impl Broadcaster {
 
     pub(super) fn deadline(&self, has_heartbeats: bool) -> Option<Mono> {
         let heartbeat = has_heartbeats.then_some(self.next_heartbeat);
-        self.due.into_iter().chain(self.next_poll).chain(heartbeat).min()
+        earliest([self.due, self.next_poll, heartbeat])
     }
 
     /// When a recent broadcast left.
@@ -153,7 +153,10 @@ impl Broadcaster {
             // A poll may repeat the offer.
             let work_ms = (round.offer().map_or(0, Offer::key_count) / RESEND_KEYS_PER_MS) as u64;
             self.next_poll.get_or_insert(now.plus_ms(POLL_MS + env.round_trip_ms() + work_ms));
-        } else if !env.quorums.has_primary && env.quorums.members().all(is_up_to_date) {
+        } else if self.next_poll.is_some()
+            && !env.quorums.has_primary
+            && env.quorums.members().all(is_up_to_date)
+        {
             // A poll would cost a quiet log one more round trip per write.
             self.next_poll = None;
         }
@@ -161,7 +164,7 @@ impl Broadcaster {
 
     fn poll(&mut self, env: &mut Env<'_, '_>, term: &mut Term, content: Content<'_>) {
         let has_answered = |node| term.member(node).answered >= self.serial;
-        let is_news = term.members.values().any(|it| it.skipped == self.serial);
+        let is_news = term.members.iter().any(|(_, it)| it.skipped == self.serial);
         if self.polls.as_mut().is_none_or(|polls| polls.try_send(env, has_answered, is_news)) {
             self.send(env, term, content);
         } else {
@@ -179,21 +182,25 @@ impl Broadcaster {
         (self.due, self.next_poll) = (None, None);
         self.sent.copy_within(..TIMED_BROADCASTS - 1, 1);
         self.sent[0] = round.offer().is_none_or(|it| !it.is_held_back(env)).then_some(now);
-        let append = Append {
-            ballot: term.ballot,
-            serial: self.serial,
-            head: entry.head,
-            phase,
-            entry: None,
-            must_accept: term.must_accept(env, entry),
-            readmitted: term.tickets.values().copied().collect(),
-            is_handed_over: term.is_handed_over,
-            read: None,
-            lags: is_heartbeat.then(|| term.lags(env, self.lag_base)),
-        };
+        let must_accept = term.must_accept(env, entry);
         for node in env.quorums.members() {
             if env.cx.view.reaches(node) && term.member(node).skipped != self.serial {
-                let (member, mut append) = (term.member_mut(node), append.clone());
+                let mut append = Append {
+                    ballot: term.ballot,
+                    serial: self.serial,
+                    head: entry.head,
+                    phase,
+                    entry: None,
+                    must_accept,
+                    readmitted: Vec::new(),
+                    is_handed_over: term.is_handed_over,
+                    read: None,
+                    lags: is_heartbeat.then(|| term.lags(env, self.lag_base)),
+                };
+                if !term.tickets.is_empty() {
+                    append.readmitted.extend(term.tickets.values());
+                }
+                let member = term.member_mut(node);
                 member.asked = self.serial;
                 if member.payload.is_none_or(|it| it.seems_lost(env, node, member.answered)) {
                     let work_ms = add_unanswered((node, member), content, &mut append);

@@ -15,7 +15,7 @@ use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::calls::Work;
+use crate::shard::calls::{Context, Work};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::unchanged::AbridgedEntry;
@@ -102,11 +102,11 @@ impl Proposer {
     }
 
     /// Measures how long a replica took for its first answer to broadcast number `serial`.
-    pub(super) fn time_answer(&self, env: &mut Env<'_, '_>, from: NodeId, serial: u64) {
+    pub(super) fn time_answer(&self, cx: &mut Context<'_>, from: NodeId, serial: u64) {
         if serial > self.term.member(from).answered
             && let Some(sent) = self.broadcaster.sent_at(serial)
         {
-            env.cx.time_answer(Work::Vote, from, sent);
+            cx.time_answer(Work::Vote, from, sent);
         }
     }
 
@@ -297,7 +297,7 @@ impl Proposer {
 
     /// Makes the next broadcast, which is due at once, carry the entry or read to every replica.
     pub(super) fn send_to_all(&mut self, now: Mono) {
-        self.term.members.values_mut().for_each(|member| member.payload = None);
+        self.term.members.iter_mut().for_each(|(_, member)| member.payload = None);
         self.broadcast_by(now);
     }
 

@@ -43,14 +43,23 @@ impl Polls {
         has_answered: impl Fn(NodeId) -> bool,
         is_news: bool,
     ) -> bool {
-        let others = env.quorums.members().filter(|&it| it != env.me && env.cx.view.reaches(it));
-        let (heard, silent): (SmallVec<[_; 4]>, SmallVec<[_; 4]>) =
-            others.partition(|&node| has_answered(node));
         let is_busy = |node: &NodeId| env.cx.is_busy(Work::Vote, *node, self.sent);
-        if is_busy(&env.me) || !silent.is_empty() && silent.iter().all(is_busy) {
+        if is_busy(&env.me) {
             return false;
         }
-        if is_news || !heard.is_empty() || silent.is_empty() {
+        let others = env.quorums.members().filter(|&it| it != env.me && env.cx.view.reaches(it));
+        let (mut is_heard, mut silent) = (false, SmallVec::<[_; 4]>::new());
+        for node in others {
+            if has_answered(node) {
+                is_heard = true;
+            } else {
+                silent.push(node);
+            }
+        }
+        if !silent.is_empty() && silent.iter().all(is_busy) {
+            return false;
+        }
+        if is_news || is_heard || silent.is_empty() {
             *self = Self::new(env.now());
             return true;
         }

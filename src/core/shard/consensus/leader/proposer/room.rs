@@ -14,6 +14,9 @@ use crate::shard::protocol::consensus::LogEntry;
 
 impl Term {
     pub(crate) fn room(&self, env: &Env<'_, '_>) -> Room {
+        if self.is_room_ample(env) {
+            return Room::default();
+        }
         let reached = || env.quorums.members().filter(|&node| env.cx.view.reaches(node));
         let is_quorum_full =
             !self.has_quorum_with(env, |_| true) && reached().any(|node| self.is_full(env, node));
@@ -39,6 +42,9 @@ impl Term {
 
     /// Whether replicas without room must accept an entry too.
     pub(crate) fn must_accept(&self, env: &Env<'_, '_>, entry: &LogEntry) -> bool {
+        if self.is_room_ample(env) {
+            return !env.quorums.is_quorum(self.ballot, |node| env.cx.view.reaches(node));
+        }
         !env.quorums.is_quorum(self.ballot, |node| {
             let has_accepted = self.member(node).has_accepted(entry);
             self.has_room(env, node, |headroom| has_accepted || entry.fits(headroom))
@@ -87,6 +93,11 @@ impl Term {
             new.len() >= old.len() && new.iter().all(is_done)
         };
         env.quorums.covers_target_sites(env.cx.view, |node| has_applied(node) || is_excused(node))
+    }
+
+    /// Whether no replica is full or nearly so.
+    fn is_room_ample(&self, env: &Env<'_, '_>) -> bool {
+        !self.is_short_of_room() && !env.is_full() && env.cx.table.headroom().is_none()
     }
 
     fn has_quorum_with(&self, env: &Env<'_, '_>, suffices: impl Fn(usize) -> bool) -> bool {

@@ -23,7 +23,7 @@ pub(crate) struct Term {
     pub(crate) since: Mono,
     /// The tickets of the replicas that had lost their vote when the ballot began.
     pub(super) tickets: BTreeMap<NodeId, u64>,
-    pub(super) members: BTreeMap<NodeId, Member>,
+    pub(super) members: Vec<(NodeId, Member)>,
     /// How far a majority of a new replica set must apply the log before the log is handed over.
     handover_seq: u64,
     pub(super) is_handed_over: bool,
@@ -100,12 +100,17 @@ impl Term {
         }
     }
 
+    #[inline]
     pub(crate) fn member(&self, node: NodeId) -> Member {
-        self.members.get(&node).copied().unwrap_or_default()
+        self.members.iter().find(|it| it.0 == node).map_or_else(Member::default, |it| it.1)
     }
 
     pub(super) fn member_mut(&mut self, node: NodeId) -> &mut Member {
-        self.members.entry(node).or_default()
+        let place = self.members.iter().position(|it| it.0 == node).unwrap_or_else(|| {
+            self.members.push((node, Member::default()));
+            self.members.len() - 1
+        });
+        &mut self.members[place].1
     }
 
     pub(crate) fn id_after(&self, parent: &Head) -> EntryId {
@@ -170,7 +175,7 @@ impl Term {
 
     /// Whether some replica was last short of room. Only an answer shows that it has room again.
     pub(crate) fn is_short_of_room(&self) -> bool {
-        self.members.values().any(|it| it.is_full || it.headroom.is_some())
+        self.members.iter().any(|(_, it)| it.is_full || it.headroom.is_some())
     }
 
     /// Limits the next broadcast to the majority that answered broadcast `serial` first, if any.
@@ -186,7 +191,7 @@ impl Term {
         fastest.order_by_key(|&node| self.member(node).heard);
         let Some(asked) = fastest.get(..env.quorums.majority() - 1) else { return };
         for node in others.filter(|node| !asked.contains(node)) {
-            if let Some(member) = self.members.get_mut(&node) {
+            if let Some((_, member)) = self.members.iter_mut().find(|it| it.0 == node) {
                 sometimes!("the leader of a log read from a bare majority");
                 member.skipped = serial + 1;
             }

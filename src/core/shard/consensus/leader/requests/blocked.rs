@@ -75,6 +75,15 @@ impl BlockedClients {
         self.registrations.is_empty()
     }
 
+    /// Whether no client is registered, in line or yet to be woken.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_empty()
+            && self.woken.is_empty()
+            && self.unclaimed.is_empty()
+            && self.line.ends.is_empty()
+    }
+
     /// Registers a client of `node` that has just found nothing.
     pub(crate) fn register(&mut self, node: NodeId, registration: &Registration, now: Mono) {
         let Registration { call, since, is_ordered, .. } = *registration;
@@ -188,6 +197,9 @@ impl BlockedClients {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
+        if self.is_idle() {
+            return None;
+        }
         let sweep = (!self.is_empty()).then_some(self.next_sweep);
         let turn_end = self.line.by_end.first().map(|(end, _)| *end);
         self.unclaimed.values().map(|(at, _)| *at).chain(sweep).chain(turn_end).min()

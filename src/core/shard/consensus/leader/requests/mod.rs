@@ -77,7 +77,7 @@ impl Requests {
         if self.len() >= LOG_QUEUE_REQUESTS_MAX || self.queued_bytes > LOG_QUEUE_BYTES_MAX {
             let fault = overloaded("too many requests wait for the log of a partition");
             waiter.caller.answer(env, Done::Refused(fault));
-        } else if waiter.job.task == Task::Barrier || env.reaches_majority() {
+        } else if matches!(waiter.job.task, Task::Barrier) || env.reaches_majority() {
             if let Some((node, registration)) = waiter.blocked_client() {
                 self.blocked.on_arrival(node, registration, waiter.caller.deadline);
             }
@@ -97,7 +97,8 @@ impl Requests {
     }
 
     pub(super) fn take_for_round(&mut self) -> Vec<Waiter> {
-        let (mut waiters, mut bytes) = (Vec::new(), 0);
+        let mut waiters = Vec::with_capacity(self.queue.len().min(LOG_SLOT_REQUESTS_MAX));
+        let mut bytes = 0;
         while waiters.len() < LOG_SLOT_REQUESTS_MAX
             && bytes < LOG_SLOT_BYTES
             && let Some(waiter) = self.queue.pop_front()

@@ -67,7 +67,7 @@ impl LocalRead {
                 if self.bytes > 2 * ANSWER_BYTES_MAX {
                     return Err(ReadStop::Refused(count, commands::answer_too_long()));
                 }
-                let object = match fetch(env, key, round.wanted.contains(key)) {
+                let object = match fetch(env, key, round.wants_value(key)) {
                     Fetch::Found(object) => object,
                     Fetch::Corrupt if env.quorums.is_single() => {
                         round.corrupt.insert(key.clone());

@@ -49,8 +49,8 @@ pub(super) enum RoundState {
 #[derive(Debug, Default)]
 pub(super) struct Round {
     pub(super) waiters: Vec<Waiter>,
-    /// The keys whose values are needed, and not only their versions.
-    wanted: BTreeSet<Key>,
+    /// The keys whose values are needed, and not only their versions; `None` if all are.
+    wanted: Option<BTreeSet<Key>>,
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
@@ -132,18 +132,26 @@ impl RoundState {
 
 impl Round {
     fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Self {
-        let mut wanted = BTreeSet::new();
-        for Job { task, previous, .. } in waiters.iter().map(|waiter| &waiter.job) {
+        let needs_values = |Waiter { job: Job { task, previous, .. }, .. }: &Waiter| {
             // What a majority lacks may have to be written back, values included.
             let wants_values = task.command().is_some_and(|command| {
                 commands::needs_values(command, *previous)
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
-            if wants_values || matches!(task, Task::Sweep(_)) || env.has_snapshots() {
-                wanted.extend(task.keys().cloned());
+            wants_values || matches!(task, Task::Sweep(_)) || env.has_snapshots()
+        };
+        let wanted = (!waiters.iter().all(needs_values)).then(|| {
+            let mut keys = BTreeSet::new();
+            for waiter in waiters.iter().filter(|it| needs_values(it)) {
+                keys.extend(waiter.job.task.keys().cloned());
             }
-        }
-        Self { waiters, wanted, ..Self::default() }
+            keys
+        });
+        Self { waiters, wanted, snapshot: Snapshot::default(), corrupt: BTreeSet::new() }
+    }
+
+    fn wants_value(&self, key: &Key) -> bool {
+        self.wanted.as_ref().is_none_or(|keys| keys.contains(key))
     }
 
     /// Runs as many requests as fit into the entry, and returns their replies. The unfinished
@@ -193,7 +201,9 @@ impl Round {
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }
         }
-        requests.requeue(unfinished.into_iter().chain(waiters).collect());
+        if unfinished.is_some() || !waiters.as_slice().is_empty() {
+            requests.requeue(unfinished.into_iter().chain(waiters).collect());
+        }
         pending
     }
 
@@ -207,9 +217,12 @@ impl Round {
     fn has_read_for(&self, next: &Self, serial: u64) -> bool {
         let was_read = |waiter: &Waiter| {
             waiter.read_serial == Some(serial)
-                && waiter.job.task.keys().all(|key| self.snapshot.objects.contains_key(key))
+                && waiter.job.task.keys().all(|key| {
+                    self.snapshot.objects.contains_key(key)
+                        && (self.wants_value(key) || !next.wants_value(key))
+                })
         };
-        next.waiters.iter().all(was_read) && next.wanted.is_subset(&self.wanted)
+        next.waiters.iter().all(was_read)
     }
 }
 

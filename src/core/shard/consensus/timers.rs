@@ -1,0 +1,99 @@
+//! Timers that many logs or requests share.
+//!
+//! Nearly every timeout is cancelled or postponed before it is due. So an [`Alarm`] joins a timer
+//! that fires a little early, and stays there whatever becomes of it. When the timer fires, an
+//! alarm that is not due yet moves to a later one. No alarm rings early or late.
+
+use std::collections::BTreeMap;
+
+use crate::time::Mono;
+
+/// How much earlier a timer may fire than an alarm that joins it, in microseconds.
+const SHARING_US: u64 = 32_000;
+
+/// The ids of the alarms to look at, by time.
+#[derive(Debug, Default)]
+pub(super) struct Timers<Id>(BTreeMap<Mono, Vec<Id>>);
+
+/// When one log or request wants to run.
+#[derive(Debug, Default)]
+pub(super) struct Alarm {
+    due: Option<Mono>,
+    /// The timer that it has joined, which is not later than `due`.
+    timer: Option<Mono>,
+}
+
+impl<Id> Timers<Id> {
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        self.0.first_key_value().map(|(at, _)| *at)
+    }
+
+    /// Sets an alarm, and with `None` cancels it.
+    #[inline]
+    pub(super) fn set(&mut self, id: Id, alarm: &mut Alarm, due: Option<Mono>, now: Mono) {
+        alarm.due = due;
+        if let Some(due) = due.filter(|&due| alarm.timer.is_none_or(|timer| due < timer)) {
+            alarm.timer = Some(self.join(id, due, now));
+        }
+    }
+
+    /// Takes the ids of a timer that has fired. Pass those that still exist to [`Self::rings`].
+    pub(super) fn take_fired(&mut self, now: Mono) -> Option<Vec<Id>> {
+        Some(self.0.first_entry().filter(|timer| *timer.key() <= now)?.remove())
+    }
+
+    /// Returns whether an alarm is due, and then cancels it.
+    pub(super) fn rings(&mut self, id: Id, alarm: &mut Alarm, now: Mono) -> bool {
+        alarm.timer.take_if(|timer| *timer <= now);
+        let is_due = alarm.due.take_if(|due| *due <= now).is_some();
+        let later = alarm.due;
+        self.set(id, alarm, later, now);
+        is_due
+    }
+
+    /// Drops all timers. No alarm may exist any more.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    fn join(&mut self, id: Id, due: Mono, now: Mono) -> Mono {
+        // An alarm that is nearly due gets its exact time, or it would move again and again.
+        let earliest = Mono(due.0.saturating_sub(SHARING_US));
+        if earliest > now
+            && let Some((&at, ids)) = self.0.range_mut(..=due).next_back()
+            && at >= earliest
+        {
+            ids.push(id);
+            return at;
+        }
+        self.0.entry(due).or_default().push(id);
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alarms_share_a_timer_and_ring_once_at_their_own_times() {
+        let (mut timers, mut alarms) = (Timers::default(), <[Alarm; 5]>::default());
+        let mut set = |timers: &mut Timers<usize>, id: usize, ms: Option<u64>| {
+            timers.set(id, &mut alarms[id], ms.map(|ms| Mono(0).plus_ms(ms)), Mono(0));
+        };
+        for (id, ms) in (50..55).enumerate() {
+            set(&mut timers, id, Some(ms));
+        }
+        set(&mut timers, 1, None);
+        set(&mut timers, 2, Some(700));
+        assert_eq!(timers.0.len(), 1);
+        set(&mut timers, 3, Some(2));
+        let mut rung = Vec::new();
+        while let Some(now) = timers.deadline() {
+            for id in timers.take_fired(now).unwrap() {
+                rung.extend(timers.rings(id, &mut alarms[id], now).then_some((id, now.0 / 1_000)));
+            }
+        }
+        assert_eq!(rung, [(3, 2), (0, 50), (4, 54), (2, 700)]);
+    }
+}
