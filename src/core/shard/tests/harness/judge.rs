@@ -145,7 +145,8 @@ impl World {
             | (Op::Count { .. }, Reply::Count(_))
             | (Op::Explain { .. }, Reply::Explained(_))
             | (Op::Verify { .. }, Reply::Verified(_))
-            | (Op::Count { .. } | Op::Verify { .. }, Reply::Evaluated { .. }) | (Op::Define(_), Reply::Defined { .. })
+            | (Op::Count { .. } | Op::Verify { .. }, Reply::Evaluated { .. })
+            | (Op::Define(_), Reply::Defined { .. })
             | (Op::Outcome { .. }, Reply::Outcome(_))
             | (Op::Conflicts { .. }, Reply::Conflicts(_)) => {}
             (
