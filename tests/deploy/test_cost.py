@@ -135,3 +135,7 @@ class Cost(Case):
 
     def test_a_message_without_subscribers_stays_on_its_node(self):
         self.check(self.messages, 1, lambda it: self.expect(0, "PUBLISH", "unheard", it))
+
+    def test_a_pipeline_over_many_partitions_shares_its_messages(self):
+        commands = [["INCR", f"shared:{number}"] for number in range(50)]
+        self.check(self.messages, 1.5 * len(commands), lambda _: self.clients[0].pipeline(commands))

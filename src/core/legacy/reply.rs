@@ -17,6 +17,8 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// Marks the last item of a page that is a batch. Nothing is stored in it.
 const TRAILER_BUCKET: BucketId = BucketId(u32::MAX - 31);
+/// Enough for the result of most writes.
+const RESULT_BYTES: usize = 32;
 
 /// The reply to a request. Every request gets exactly one, by its deadline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,7 +155,8 @@ pub fn decode_result(reply: &mut api::Reply) {
 }
 
 fn encode_result(result: &Evaluated, written: Option<Written>) -> Reply {
-    let bytes = Some(postcard::to_stdvec(result).expect("it is encoded into memory").into());
+    let bytes = postcard::to_extend(result, Vec::with_capacity(RESULT_BYTES));
+    let bytes = Some(bytes.expect("it is encoded into memory").into());
     match written {
         None => Reply::Unchanged { existed: false, shown: bytes },
         Some(written) => Reply::Written(Written { previous: bytes, ..written }),

@@ -1,8 +1,8 @@
 //! Timers that many logs or requests share.
 //!
 //! Nearly every timeout is cancelled or postponed before it is due. So an [`Alarm`] joins a timer
-//! that fires a little early, and stays there whatever becomes of it. When the timer fires, an
-//! alarm that is not due yet moves to a later one. No alarm rings early or late.
+//! that fires a little early, and stays there. When the timer fires, an alarm that is not due yet
+//! moves to a later one. No alarm rings early or late.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct Alarm {
     timer: Option<Mono>,
 }
 
-impl<Id> Timers<Id> {
+impl<Id: PartialEq> Timers<Id> {
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.0.first_key_value().map(|(at, _)| *at)
     }
@@ -31,9 +31,16 @@ impl<Id> Timers<Id> {
     /// Sets an alarm, and with `None` cancels it.
     #[inline]
     pub(super) fn set(&mut self, id: Id, alarm: &mut Alarm, due: Option<Mono>, now: Mono) {
-        alarm.due = due;
+        let was_set = std::mem::replace(&mut alarm.due, due).is_some();
         if let Some(due) = due.filter(|&due| alarm.timer.is_none_or(|timer| due < timer)) {
             alarm.timer = Some(self.join(id, due, now));
+        } else if was_set
+            && due.is_none()
+            && let Some(timer) =
+                alarm.timer.take_if(|at| self.0.get(at).is_some_and(|ids| *ids == [id]))
+        {
+            // Nothing shares the timer, which would wake an idle shard for nothing.
+            self.0.remove(&timer);
         }
     }
 
