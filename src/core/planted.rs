@@ -303,7 +303,7 @@ bugs! {
     DeleteKnowsOnlyVotes = "delete-knows-only-votes",
     /// A delete of an absent key is a read, although too few replicas know that it is absent. T2.
     AbsentDeleteNeverWritten = "absent-delete-never-written",
-    /// A replica votes for an abridged entry whose value it could not restore. C1.
+    /// A replica votes for an abridged entry whose value it could not restore. L2.
     VoteWithoutValue = "vote-without-value",
     /// A leader runs an EVALSHA without the source, if its own cache lacks the script. K1.
     ScriptMissIgnored = "script-miss-ignored",
