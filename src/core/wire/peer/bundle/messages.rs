@@ -3,16 +3,18 @@
 //! The messages of an ordinary write have kinds of their own, and all others use postcard. The keys
 //! of an entry travel with their fingerprints, so the receiver does not hash them again.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::fields::{Decoder, Encoder, Field};
+use crate::api::transaction::{Statement, Transaction};
 use crate::api::{Command, Reply, RequestId, Written};
 use crate::causality::{Actor, Dot, Dots, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Append, Basis, Body, Done, EntryId, Envelope, Head, Job, KeyBasis, LogEntry, Phase, Progress,
-    Stamp, VoterStatus, Window,
+    Stamp, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -48,7 +50,8 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
     match &envelope.body {
         Body::Submit { call, left_ms, avoid, job } => {
             let Job { task, id, is_retry, previous, has_session, copies } = job;
-            out.put(&SUBMIT).put(call).put(left_ms).put(avoid).postcard(task);
+            out.put(&SUBMIT).put(call).put(left_ms).put(avoid);
+            put_task(task, out);
             out.put(id).put(is_retry).put(previous).put(has_session).put(&u8::from(*copies));
         }
         Body::Done { call, result: Done::Reply(reply) } if let Reply::Written(it) = &**reply => {
@@ -91,7 +94,7 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
             left_ms: input.take(),
             avoid: input.take(),
             job: Job {
-                task: input.postcard()?,
+                task: take_task(input)?,
                 id: input.take(),
                 is_retry: input.take(),
                 previous: input.take(),
@@ -123,6 +126,38 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
         _ => return None,
     };
     Some(Box::new(Envelope { partition, body }))
+}
+
+/// A flag, and then either a transaction without a scope or any task in postcard.
+fn put_task(task: &Task, out: &mut Encoder) {
+    let Task::Run(Command::Transaction(it @ Transaction { scope: None, .. })) = task else {
+        return out.put(&false).postcard(task);
+    };
+    out.put(&true).postcard(&(it.bucket, it.impact));
+    out.put(&it.statements).put(&it.keys).put(&it.watched).put(&it.is_block);
+    out.put(&it.has_publish).put(&it.has_script).put(&it.value_bytes_max);
+}
+
+fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
+    if !input.take::<bool>() {
+        return input.postcard();
+    }
+    let (bucket, impact) = input.postcard()?;
+    Some(Task::Run(Command::Transaction(Transaction {
+        bucket,
+        impact,
+        statements: input.take(),
+        keys: input.take(),
+        watched: input.take(),
+        is_block: input.take(),
+        has_publish: input.take(),
+        has_script: input.take(),
+        value_bytes_max: input.take(),
+        scope: None,
+        wait: None,
+        needs_listing: false,
+        listing: None,
+    })))
 }
 
 fn put_append(append: &Append, basis: Option<&Basis>, out: &mut Encoder) {
@@ -177,7 +212,12 @@ macro_rules! structures {
     )+};
 }
 
+/// The place of a word in a statement.
+type WordRange = Range<usize>;
+
 structures! {
+    WordRange { start, end }
+    Statement { frame, marks, script }
     Dot { actor, seq }
     EntryId { ballot, index }
     Window { oldest, next, forgotten_ms, newest_ms }

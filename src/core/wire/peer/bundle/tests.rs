@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::value::{Evaluated, Value};
-use crate::api::{Command, Reply, RequestId};
+use crate::api::{Command, PlacedBucket, Reply, RequestId};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReplicaItem};
@@ -15,6 +16,26 @@ use crate::shard::{
 use crate::time::Hlc;
 
 const PEER: NodeId = NodeId([1; 16]);
+
+fn transaction(watched: Dot) -> Job {
+    let statement = Statement::new(["EVALSHA", "digest", "0"].into_iter());
+    let transaction = Transaction {
+        bucket: PlacedBucket::default(),
+        statements: vec![Statement { script: Some(Bytes::new()), ..statement.clone() }, statement],
+        keys: vec![Key::plain("named")],
+        watched: vec![(Key::plain("watched"), vec![watched])],
+        is_block: true,
+        impact: Impact::Adds,
+        has_publish: false,
+        has_script: watched.seq > 1,
+        value_bytes_max: 16,
+        scope: None,
+        wait: None,
+        needs_listing: false,
+        listing: None,
+    };
+    Job::internal(Task::Run(Command::Transaction(transaction)), 1)
+}
 
 /// A message of each kind, with `number` in most fields.
 fn samples(number: u64, value: &Bytes) -> Vec<Message> {
@@ -57,6 +78,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
     let reply = Evaluated { events: vec![(PartitionId(1), last)], ..result }.into_reply();
     let done = |reply| Body::Done { call, result: Done::Reply(Box::new(reply)) };
     let bodies = [
+        Body::Submit { call, left_ms: 1, avoid: Vec::new(), job: transaction(last) },
         Body::Submit { call, left_ms: 2_000, avoid: vec![PEER], job },
         Body::Append(Append { lags: Some(Vec::new()), ..append.clone() }),
         Body::Append(Append { entry: None, phase: Phase::Decided, ..append.clone() }),
