@@ -587,6 +587,34 @@ mod tests {
         assert_eq!(out, ["c", "g"]);
     }
 
+    #[test]
+    fn a_delayable_put_waits_for_another_put_for_a_reply_or_for_its_deadline() {
+        let config = crate::shard::ShardConfig { shards: 1, ..Default::default() };
+        let mut worker = Worker::new(Shard::new(config), Store::default());
+        let object = crate::causality::Object::default();
+        let record = Record::without_event(Key::plain("key"), PartitionId(0), object);
+        let has_batch = |worker: &mut Worker, ms| {
+            let mut turn = Turn::default();
+            worker.turn(Now { mono: Mono(ms), unix_ms: ms }, &mut VecDeque::new(), &mut turn);
+            turn.batch.is_some()
+        };
+        let delay = |worker: &mut Worker| {
+            worker.tamper(record.clone());
+            worker.store.allow_delay();
+            assert!(!has_batch(worker, 0));
+        };
+        delay(&mut worker);
+        worker.tamper(record.clone());
+        assert!(has_batch(&mut worker, 0));
+        delay(&mut worker);
+        worker.output.replies.push((Seq(3), Ticket(1), Box::new(Reply::Count(7))));
+        assert!(has_batch(&mut worker, 0));
+        delay(&mut worker);
+        assert!(worker.deadline().is_some_and(|at| at <= Mono(BATCH_DELAY_MS)));
+        assert!(!has_batch(&mut worker, BATCH_DELAY_MS - 1));
+        assert!(has_batch(&mut worker, BATCH_DELAY_MS));
+    }
+
     /// Regression: a stuck disk held a reply back indefinitely, although its request had a
     /// deadline.
     #[test]
