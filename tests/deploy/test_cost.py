@@ -29,7 +29,7 @@ class Cost(Case):
 
     def storage(self, field):
         reports = (client.call("INFO", "storage") for client in self.clients)
-        return sum(int(re.search(rf"^storage_{field}:(\d+)", it, re.M)[1]) for it in reports)
+        return sum(int(re.search(rf"\bstorage_{field}:(\d+)", it)[1]) for it in reports)
 
     def records(self):
         return self.storage("records")
