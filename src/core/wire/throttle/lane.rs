@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Waiter;
 use super::demand::{Class, Demand, Kind, Route};
-use super::overdraft::Claim;
+use super::overdraft::{Claim, LEASE_MS};
 use super::window::{Sample, Window};
 use crate::api::{Fault, Reply};
 use crate::limits::STARTED_BYTES_MAX;
@@ -158,7 +158,10 @@ impl Lane {
     }
 
     fn fits_window(&self, demand: &Demand, now: Mono) -> bool {
-        let units = self.heavy.moving.units;
+        // A large write is too costly for finding out whether load has made the others stuck.
+        let may_be_load =
+            self.latest_quick <= self.latest_stuck && now < self.latest_stuck.plus_ms(LEASE_MS);
+        let units = self.heavy.moving.units + if may_be_load { self.heavy.stuck.units } else { 0 };
         units == 0 || units + demand.units() / 2 <= self.large_units_max(now)
     }
 

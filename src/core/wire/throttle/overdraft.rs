@@ -8,11 +8,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::demand::Class;
+use crate::limits::WRITE_TIMEOUT_MS;
 use crate::shard::ShardId;
 use crate::time::Mono;
 
-/// A lease ends after so many milliseconds, because its write may be stuck.
-pub(super) const LEASE_MS: u64 = 1_000;
+/// A lease ends after so many milliseconds, because its write may be stuck. If it ended before the
+/// usual timeout, writes would start at a fixed rate, however slowly they finish.
+pub(super) const LEASE_MS: u64 = WRITE_TIMEOUT_MS as u64 * 3 / 2;
 /// The time that a write should take at most, in milliseconds.
 const TARGET_MS: u64 = 600;
 /// An overdraft that nobody has asked for in so many milliseconds starts afresh.
@@ -87,9 +89,13 @@ impl Overdraft {
             self.leases.insert((shard, Some(number)), lease);
         }
         for (number, outcome) in claim.requests.extract_if(.., |it| it.1.is_some()) {
-            if let (Some(lease), Some(true)) = (self.leases.remove(&(shard, Some(number))), outcome)
-            {
+            let key = (shard, Some(number));
+            let Some(lease) = self.leases.remove(&key) else { continue };
+            if outcome == Some(true) {
                 self.resize(lease, now);
+            } else if now.ms_since(lease.since) > LEASE_MS / 2 {
+                // The replicas may still be working on a write that has timed out.
+                self.leases.insert(key, lease);
             }
         }
         if !is_wanted {

@@ -263,6 +263,19 @@ fn the_shards_of_a_slow_node_take_turns_with_large_writes() {
 }
 
 #[test]
+fn large_writes_that_take_most_of_their_timeout_do_not_overlap() {
+    for shards in [1, 8] {
+        let mut model = Model::new(1_500_000, 1_000).with_large_writers(shards);
+        for partition in 2..6 {
+            let mut demand = large_set().unwrap();
+            demand.route.0 = Some(PartitionId(partition));
+            model.add(0, Class::Write, Kind::Heavy).demand = demand;
+        }
+        model.expect(20_000, 90, 1_600);
+    }
+}
+
+#[test]
 fn large_writes_overlap_on_a_node_that_keeps_up() {
     let mut model = Model::new(2_000, 20_000).with_large_writers(8);
     model.run(500);
