@@ -14,7 +14,8 @@ class WholeRing(Case):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.nodes = cls.form([cls.node(f"n{shards}", "--shards", shards) for shards in (1, 2, 3)])
+        flags = ("--partitions", PARTITIONS, "--shards")
+        cls.nodes = cls.form([cls.node(f"n{shards}", *flags, shards) for shards in (1, 2, 3)])
 
     def setUp(self):
         self.redis = self.enterContext(self.nodes[0].connect(level="all"))
