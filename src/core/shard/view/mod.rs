@@ -30,7 +30,7 @@ const SCANNED_NODES_MAX: usize = 8;
 pub(crate) struct ShardView {
     view: Option<Arc<View>>,
     sites: SiteIndex,
-    /// The ids of the nodes that [`View::reaches`], sorted as numbers. Each request asks many times.
+    /// The ids of the nodes that [`View::reaches`], sorted as numbers for a fast search.
     reachable: Vec<u128>,
     /// See [`Input::Sick`](super::Input::Sick).
     pub(crate) sick: BTreeSet<NodeId>,
