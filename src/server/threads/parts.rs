@@ -5,11 +5,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::mem;
-use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
 
 use peerage_core::api::Reply;
 use peerage_core::shard::{Direct, ShardId};
@@ -26,6 +23,8 @@ pub(super) const PARTS_SLOT: u32 = LOCAL_SLOT - 1;
 /// With this many keys away, a thread splits no more pipelines, and they go through its throttle.
 /// That bounds the mailboxes, and the time for which parts keep a shard from other work.
 const KEYS_AWAY_MAX: usize = 4_096;
+/// The task yields after this many rounds, so that a stream of parts cannot starve the others.
+const ROUNDS_MAX: usize = 8;
 
 /// A part, and the connection to which it belongs.
 #[derive(Debug)]
@@ -71,22 +70,19 @@ impl Parts {
 pub(super) async fn serve(shell: Rc<Shell>) {
     let id = usize::from(shell.id.0);
     let (mailbox, mut batches) = (&shell.shared.parts[id], Vec::new());
+    let mut complete = Vec::new();
     loop {
-        let mut woken = pin!(mailbox.woken());
-        let poll = poll_fn(|context| Poll::Ready(woken.as_mut().poll(context)));
-        if poll.await.is_ready() {
-            // A steady stream of parts must not starve the sockets and the turns.
-            yield_now().await;
-        } else {
-            woken.await;
+        for _ in 0..ROUNDS_MAX {
+            mailbox.woken().await;
+            shell.post_parts();
+            batches.push(mem::take(&mut shell.parts.outgoing.borrow_mut()[id]));
+            mailbox.take(&mut batches);
+            let now = shell.shared.clock.now();
+            shell.open_parts(now, &mut batches, &mut complete);
+            shell.post_parts();
+            shell.settle_all(now, complete.drain(..));
         }
-        shell.post_parts();
-        batches.push(mem::take(&mut shell.parts.outgoing.borrow_mut()[id]));
-        mailbox.take(&mut batches);
-        let now = shell.shared.clock.now();
-        let complete = shell.open_parts(now, batches.drain(..).flatten());
-        shell.post_parts();
-        shell.settle_all(now, complete);
+        yield_now().await;
     }
 }
 
@@ -101,13 +97,10 @@ impl Shell {
     }
 
     /// Sends back the parts that have waited for this reply.
-    pub(super) fn on_parts_synced(&self, number: u32, reply: &Reply) {
+    pub(super) fn on_parts_synced(&self, number: u32, reply: &Reply, complete: &mut Vec<u32>) {
         for mut envelope in self.parts.unsynced.borrow_mut().remove(&number).unwrap_or_default() {
             envelope.part.on_reply(reply);
-            if envelope.home == self.id {
-                self.shared.parts[usize::from(self.id.0)].ring();
-            }
-            self.parts.queue(envelope.home, envelope);
+            self.return_part(envelope, complete);
         }
         self.post_parts();
     }
@@ -120,21 +113,27 @@ impl Shell {
         }
     }
 
-    /// Runs or returns each part. Returns the slots of the connections that now have all of theirs.
-    fn open_parts(&self, now: Now, envelopes: impl Iterator<Item = Envelope>) -> Vec<u32> {
-        let (mut worker, mut written, mut complete) = (self.worker(), Vec::new(), Vec::new());
-        for mut envelope in envelopes {
+    /// Lists its connection in `complete` if that is here and now has all its parts.
+    fn return_part(&self, envelope: Envelope, complete: &mut Vec<u32>) {
+        if envelope.home != self.id {
+            return self.parts.queue(envelope.home, envelope);
+        }
+        let Envelope { part, slot, connection, .. } = envelope;
+        self.parts.keys_away.update(|keys| keys - part.key_count());
+        let socket = self.socket(slot).filter(|it| it.connection == connection);
+        if socket.is_some_and(|it| it.client.borrow_mut().on_part(part)) {
+            complete.push(slot);
+        }
+    }
+
+    /// Runs the parts that have not run, and returns all that need not wait for the disk.
+    fn open_parts(&self, now: Now, batches: &mut Vec<Vec<Envelope>>, complete: &mut Vec<u32>) {
+        let (mut worker, mut written) = (self.worker(), Vec::new());
+        for mut envelope in batches.drain(..).flatten() {
             if !mem::replace(&mut envelope.has_run, true) && envelope.part.run(&mut *worker, now) {
                 written.push(envelope);
-            } else if envelope.home == self.id {
-                let Envelope { part, slot, connection, .. } = envelope;
-                self.parts.keys_away.update(|keys| keys - part.key_count());
-                let socket = self.socket(slot).filter(|it| it.connection == connection);
-                if socket.is_some_and(|it| it.client.borrow_mut().on_part(part)) {
-                    complete.push(slot);
-                }
             } else {
-                self.parts.queue(envelope.home, envelope);
+                self.return_part(envelope, complete);
             }
         }
         if !written.is_empty() {
@@ -144,6 +143,5 @@ impl Shell {
             worker.acknowledge(now, Source { shard: self.id, slot: PARTS_SLOT, number }.ticket());
             self.shared.shards[usize::from(self.id.0)].ring();
         }
-        complete
     }
 }

@@ -520,7 +520,7 @@ impl Shell {
             match Source::of(ticket) {
                 Source { slot: PARTS_SLOT, number, .. } => {
                     metrics.on_reply(&reply);
-                    self.on_parts_synced(number, &reply);
+                    self.on_parts_synced(number, &reply, &mut touched);
                 }
                 source if source.shard == self.id => {
                     metrics.on_reply(&reply);

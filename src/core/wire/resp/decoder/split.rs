@@ -163,6 +163,7 @@ impl Series {
             if start == 0 {
                 series.commands.reserve(TYPICAL_KEYS);
                 series.names.reserve(TYPICAL_KEYS);
+                series.values.reserve(if value.is_some() { TYPICAL_KEYS } else { 0 });
             }
             let in_buffer = |mark: &Range<usize>| start + mark.start..start + mark.end;
             series.names.extend(names.iter().map(in_buffer));
@@ -361,7 +362,11 @@ impl Connection {
     /// The calls for the commands from `first` on. Adjacent SETs with one outcome share a call.
     fn remaining_calls(&mut self, split: &Split, first: usize) -> Vec<Call> {
         let (mut calls, commands) = (Vec::new(), split.commands.get(first..).unwrap_or_default());
-        for group in commands.chunk_by(|one, next| split.outcome(one) == split.outcome(next)) {
+        let is_uniform =
+            split.parts.iter().all(|it| it.applied == it.keys.len() && it.fault.is_none());
+        for group in
+            commands.chunk_by(|one, next| is_uniform || split.outcome(one) == split.outcome(next))
+        {
             let Some((first, last)) = group.first().zip(group.last()) else { continue };
             let frames = split.frames.slice(first.frame.start..last.frame.end);
             if let Some(outcome) = split.outcome(first) {
