@@ -66,7 +66,7 @@ ON_ONE_KEY = ("LPUSH", "ZADD", "ZRANGE")
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
-PERIODIC = ("*Features::on_tick", "*Control::step", "*::compare_digests")
+PERIODIC = ("*Features::on_tick", "*Control::step", "*::compare_digests", "*::review_status")
 PARTITIONS = 1024
 TIMEOUT_SECONDS = 120
 # The nodes of a new cluster read before each write until they trust their clocks.
@@ -167,6 +167,9 @@ def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[lis
     callgrind += ["--quiet", f"--callgrind-out-file={directory}/%p"]
     callgrind += [*(f"--toggle-collect={it}" for it in PERIODIC), "--collect-atstart=yes"]
     with cluster(binary, setup, callgrind) as nodes:
+        # Under Valgrind, ordinary commands would enter the slow log. Early releases have none.
+        with suppress(ErrorReply), nodes[0].connect() as connection:
+            connection.call("CONFIG", "SET", "slowlog-log-slower-than", str(10**8))
         # Valgrind translates code on its first use, which can outlast the timeout of a request.
         for command in setup.commands:
             warm_up(nodes[0], Load(command, 1, 1))
