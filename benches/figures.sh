@@ -6,7 +6,7 @@
 #   COMMIT            the commit that BINARY was built from; default HEAD
 #   PEERS             a build of the load generator, benches/peers; without it Cargo builds one
 #   SLICES=5          slices for each figure, which is their median
-#   SLICE_SECONDS=2   the length of a slice; in the last table it is REQUESTS=10000 instead
+#   SLICE_SECONDS=2   the length of a slice
 #
 # benches/peers/servers.sh fetches Redis and etcd. The data goes to TMPDIR, which must be on a disk.
 set -euo pipefail
@@ -50,39 +50,15 @@ compare() { # compare SUFFIX OPTION...: rows from the load generator; SUFFIX fol
             $2 in name { printf "| %s | %s | %d | %.1f | %.1f |\n", load, name[$2], $4, $6, $9/1e3 }'
 }
 
-rate() { # rate PORT COMMAND: requests per second; redis-benchmark fails at the first error
-    redis-benchmark -p "$1" -c 50 -r 10000 -n "${REQUESTS:-10000}" --csv $2 |
-        tail -1 | cut -d '"' -f 4
-}
-
-median() { sort -n "$1" | awk '{ rates[NR] = $1 } END { printf "%d", rates[int(NR / 2) + 1] }'; }
-
-command_row() { # command_row TITLE COMMAND
-    rm -f "$work/ours" "$work/theirs"
-    for _ in $(seq "$slices"); do
-        rate "${ports[0]}" "$2" >>"$work/ours"
-        rate "$redis_port" "$2" >>"$work/theirs"
-    done
-    echo "| $1 | $(median "$work/ours") | $(median "$work/theirs") |"
-}
-
 tables() {
-    local columns=(load system requests/s "CPU (us)" "p99 (ms)") value
-    value=$(printf 'v%.0s' {1..100})
+    local columns=(load system requests/s "CPU (us)" "p99 (ms)")
     provenance
     table "Three nodes" "${columns[@]}"
     compare "" --nodes 3 --only peerage,primary-secondary,redis,etcd --loads set,get
+    compare "" --nodes 3 --only peerage,redis --loads incr,hset,lpush,zincrby
     table "One node" "${columns[@]}"
     compare "" --only peerage,redis --loads set,get
     compare ", pipeline 16" --only peerage,redis --loads get --pipeline 16
-    table "Other writes" requests/s "three Peerage nodes" "one Redis server"
-    start_cluster >&2
-    start_redis --appendonly yes --appendfsync always >&2
-    command_row SET "SET string:__rand_int__ $value"
-    command_row INCR "INCR counter:__rand_int__"
-    command_row HSET "HSET hash:__rand_int__ field $value"
-    command_row "LPUSH, one key" "LPUSH list $value"
-    command_row "ZADD, one key" "ZADD scores __rand_int__ member:__rand_int__"
 }
 
 tables >"$work/tables"

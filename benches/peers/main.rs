@@ -5,6 +5,7 @@
 //! so that background noise affects them equally. Each figure is the median of its slices.
 //! `benches/peers/run.sh` fetches any missing systems and runs this.
 
+mod commands;
 mod etcd;
 mod paced;
 mod servers;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use peerage::load::{Mix, Plan};
 
+use commands::Template;
 use servers::{Protocol, Running, SYSTEMS, Shape, System};
 use skewed::Skew;
 
@@ -75,6 +77,26 @@ enum Load {
     A,
     /// 95 % reads, 5 % writes, of skewed keys (YCSB B)
     B,
+    /// INCR of uniformly chosen keys
+    Incr,
+    /// HSET of uniformly chosen keys
+    Hset,
+    /// LPUSH to one list
+    Lpush,
+    /// ZINCRBY of uniformly chosen members of one sorted set
+    Zincrby,
+}
+
+impl Load {
+    fn template(self) -> Option<Template> {
+        match self {
+            Self::Set | Self::Get | Self::A | Self::B => None,
+            Self::Incr => Some(&["INCR", "counter:{key}"]),
+            Self::Hset => Some(&["HSET", "hash:{key}", "field", "{value}", "seen", "{count}"]),
+            Self::Lpush => Some(&["LPUSH", "list", "{value}"]),
+            Self::Zincrby => Some(&["ZINCRBY", "scores", "1", "{key}"]),
+        }
+    }
 }
 
 /// The results of one time slice.
@@ -134,10 +156,14 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
             Load::Get => ("GET", Mix::Get, None),
             Load::A => ("YCSB A", Mix::Set, Some(Skew::new(arguments.keys, 50))),
             Load::B => ("YCSB B", Mix::Set, Some(Skew::new(arguments.keys, 95))),
+            Load::Incr => ("INCR", Mix::Set, None),
+            Load::Hset => ("HSET", Mix::Set, None),
+            Load::Lpush => ("LPUSH, one key", Mix::Set, None),
+            Load::Zincrby => ("ZINCRBY, one key", Mix::Set, None),
         };
         for rate in std::iter::once(None).chain(arguments.rates.iter().copied().map(Some)) {
             let name = rate.map_or_else(|| name.to_owned(), |rate| format!("{name} at {rate}/s"));
-            let shape = Shape { skew: skew.as_ref(), rate };
+            let shape = Shape { skew: skew.as_ref(), template: load.template(), rate };
             show(&name, &running, &alternate(arguments, &running, mix, shape).await?);
         }
     }

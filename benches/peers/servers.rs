@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use peerage::load::{self, Json, Resp};
+use peerage::load::{self, Json};
 use peerage::load::{Count, Mix, Plan, Tally, Wire};
 use tokio::time::{Instant, interval};
 
+use crate::commands::{Commands, Template};
 use crate::etcd::Grpc;
 use crate::paced;
 use crate::skewed::Skew;
@@ -34,6 +35,8 @@ pub(crate) enum Protocol {
 pub(crate) struct Shape<'a> {
     /// Chooses the keys and commands instead of the plan.
     pub(crate) skew: Option<&'a Skew>,
+    /// What is sent in place of each SET.
+    pub(crate) template: Option<Template>,
     /// Arrivals per second; without it the load is a closed loop.
     pub(crate) rate: Option<u32>,
 }
@@ -220,10 +223,14 @@ impl Running {
         shape: Shape<'_>,
         replicas: usize,
     ) -> Result<Tally, String> {
+        let commands = Commands(shape.template);
         match self.system.protocol {
+            Protocol::Json | Protocol::Grpc if shape.template.is_some() => {
+                Err(format!("{} has no Redis commands; leave it out with --only", self.system.name))
+            }
             Protocol::Json => drive(plan, || Json, shape).await,
-            Protocol::Resp => drive(plan, || Resp, shape).await,
-            Protocol::WaitAof => drive(plan, || WaitAof::new(replicas), shape).await,
+            Protocol::Resp => drive(plan, || commands, shape).await,
+            Protocol::WaitAof => drive(plan, || WaitAof::new(commands, replicas), shape).await,
             Protocol::Grpc => drive(plan, Grpc::default, shape).await,
         }
     }

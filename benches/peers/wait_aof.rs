@@ -1,13 +1,16 @@
-//! The load generator's driver for replicated Redis. Each SET goes out together with a `WAITAOF`,
+//! The load generator's driver for replicated Redis. Each write goes out together with a `WAITAOF`,
 //! and counts as done once the primary and enough replicas have it on disk.
 
 use std::collections::VecDeque;
 
 use peerage::load::{Operation, Outcome, Resp, Wire};
 
+use crate::commands::Commands;
+
 /// One connection to the primary.
 #[derive(Debug)]
 pub(crate) struct WaitAof {
+    commands: Commands,
     replicas: usize,
     command: String,
     /// For each unanswered request, whether it is a write.
@@ -15,11 +18,16 @@ pub(crate) struct WaitAof {
 }
 
 impl WaitAof {
-    pub(crate) fn new(replicas: usize) -> Self {
+    pub(crate) fn new(commands: Commands, replicas: usize) -> Self {
         // The last argument is a timeout in milliseconds.
         let words = ["WAITAOF", "1", &replicas.to_string(), "5000"];
         let words = words.map(|word| format!("${}\r\n{word}\r\n", word.len()));
-        Self { replicas, command: format!("*4\r\n{}", words.concat()), writes: VecDeque::new() }
+        Self {
+            commands,
+            replicas,
+            command: format!("*4\r\n{}", words.concat()),
+            writes: VecDeque::new(),
+        }
     }
 
     /// Parses the reply to `WAITAOF`: the numbers of primaries and of replicas that have synced.
@@ -41,7 +49,7 @@ impl WaitAof {
 
 impl Wire for WaitAof {
     fn put(&mut self, operation: &Operation<'_>, out: &mut Vec<u8>) {
-        Resp.put(operation, out);
+        self.commands.put(operation, out);
         let is_write = !matches!(operation, Operation::Get { .. });
         if is_write {
             out.extend_from_slice(self.command.as_bytes());
