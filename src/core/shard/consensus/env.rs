@@ -1,5 +1,6 @@
 //! What a consensus log can touch during one step: messages, local reads, and applying entries.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::client::LogClient;
@@ -7,7 +8,7 @@ use super::log::stored::value_bytes_min;
 use super::page_cache::PageCache;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
-use crate::causality::{Dot, NodeId, Object};
+use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
@@ -18,7 +19,7 @@ use crate::shard::replica::{Duty, Partition, Record, Records, is_in_index};
 use crate::shard::replication::serve::Local;
 use crate::shard::replication::{AntiEntropy, serve};
 use crate::shard::view::Quorum;
-use crate::time::Mono;
+use crate::time::{Hlc, Mono};
 
 /// The surroundings of the log of one partition, of which this shard is a replica.
 pub(super) struct Env<'a, 'b> {
@@ -141,6 +142,13 @@ impl Env<'_, '_> {
     /// Merges a decided entry into the store, as one put unless records must come from disk first.
     /// Returns whether that is finished. A key with a corrupt record is left to anti-entropy.
     pub(super) fn apply(&mut self, entry: &LogEntry) -> bool {
+        // A leader has applied its entry together with its vote.
+        let clock = self.owned().clock();
+        let is_applied =
+            entry.items.iter().all(|it| it.dots.iter().all(|&dot| clock.contains(dot)));
+        if is_applied && !self.owned().undo.is_torn() {
+            return true;
+        }
         let (records, is_finished) = self.merge(entry);
         if !records.is_empty() {
             self.cx.partitions.store(self.cx.table, records, None);
@@ -203,18 +211,20 @@ impl Env<'_, '_> {
             || item.key.bucket.is_internal()
             || self.has_snapshots()
             || self.owned().undo.is_torn()
-            || self.owned().clock().contains(item.dots[0])
         {
             return None;
         }
-        let stored = if let Some(dot) = self.sole_event(&item.key) {
-            Object::of_event(dot)
+        let record = if let Some(dot) = self.sole_event(&item.key) {
+            let stand_in = [Entry::register(dot, Hlc(0), Bytes::new())];
+            self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stand_in, item)?
+        } else if !self.has_applied(entry.head.last)
+            && let Fetch::Found(Some(stored)) = self.stored(item, true)
+            && stored.ctx.is_empty()
+        {
+            self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stored.entries, item)?
         } else {
-            let Fetch::Found(stored) = self.stored(item, true) else { return None };
-            stored?
+            return None;
         };
-        let record =
-            self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stored, item)?;
         if let Some(entry) = item.object.entries.first() {
             self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
         }

@@ -163,6 +163,9 @@ impl Follower {
     }
 
     fn learn_by_id(&mut self, env: &Env<'_, '_>, acceptor: &Acceptor, id: EntryId) {
+        if self.learned.is_some_and(|head| head.id == id && env.has_applied(head.last)) {
+            return;
+        }
         let is_named = |(_, entry): &&Vote| entry.head.id == id;
         let accepted = acceptor.vote().filter(is_named);
         let Some((_, entry)) = accepted.or(self.offered.as_ref().filter(is_named)) else { return };

@@ -5,15 +5,16 @@
 
 use super::{Partition, State};
 use crate::api::Cause;
-use crate::causality::{ActorExt, Dot, Dots, Object, VersionVector};
+use crate::causality::{ActorExt, Dot, Dots, Entry, Object, VersionVector};
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;
 
 impl Partition {
     /// Does what [`Partition::absorb`] would do for such a write. `None` if the item is not one.
+    /// The stored object has these `siblings`, and must have no context.
     pub(crate) fn absorb_successor(
         &mut self,
-        stored: &Object,
+        siblings: &[Entry],
         ReplicaItem { key, object, dots, stamp }: &ReplicaItem,
     ) -> Option<Box<Record>> {
         let &[dot] = dots.as_slice() else { return None };
@@ -23,19 +24,20 @@ impl Partition {
             && self.comparison.is_none()
             && self.revived.is_empty()
             && stamp.is_none()
-            && stored.ctx.is_empty()
             && dot.actor.is_log()
             && self.clock.base_of(dot.actor).checked_add(1) == Some(dot.seq)
             && object.entries.iter().all(|it| it.dot == dot && it.origin().is_none())
             && seen.all(|it| it == dot || !it.is_retry_marker() && is_known(it))
-            && stored.dots().all(|old| object.ctx.covers(old) && is_known(old));
+            && siblings.iter().all(|old| object.ctx.covers(old.dot) && is_known(old.dot));
         if !is_successor {
             return None;
         }
-        self.dropped.note(key, &stored.entries, &object.entries);
+        self.dropped.note(key, siblings, &object.entries);
         self.clock.add(dot);
         let mut removed = Dots::new();
-        stored.dots().for_each(|old| removed.push(old));
+        for old in siblings {
+            removed.push(old.dot);
+        }
         Some(Box::new(Record {
             key: key.clone(),
             partition: self.id,
@@ -54,7 +56,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::causality::{Actor, Entry, NodeTag, PartitionClock};
+    use crate::causality::{Actor, NodeTag, PartitionClock};
     use crate::hash::Key;
     use crate::time::Hlc;
 
@@ -73,7 +75,7 @@ mod tests {
         let mut taken = 0;
         for round in 0..5_000 {
             let clock = PartitionClock::upto(&draw(0.9).into_iter().collect());
-            let (stored, dots) = (object(&draw(0.4), draw(0.1)), draw(0.5));
+            let (stored, dots) = (object(&draw(0.4), Vec::new()), draw(0.5));
             let values = [dots.clone(), Vec::new(), draw(0.5)][round % 3].clone();
             let object = object(&values, [draw(0.6), dots.clone(), values.clone()].concat());
             let item = ReplicaItem { key: Key::plain("key"), object, dots, stamp: None };
@@ -84,7 +86,7 @@ mod tests {
                 actor,
                 ..Partition::default()
             });
-            if let Some(record) = short.absorb_successor(&stored, &item) {
+            if let Some(record) = short.absorb_successor(&stored.entries, &item) {
                 assert_eq!(long.absorb(Some(stored), item, false), Some(*record));
                 taken += 1;
             }
