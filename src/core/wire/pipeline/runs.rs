@@ -53,8 +53,8 @@ impl ScriptLimit {
     const SCALE: u64 = 16;
 
     fn below(run: &Run) -> Self {
-        let scripts = run.iter().filter(|(_, role)| *role == Role::Script).count();
-        Self((scripts / SHRINKING) as u64 * Self::SCALE)
+        let scripts = run.iter().filter(|(_, role)| *role == Role::Script).count() / SHRINKING;
+        Self(u64::try_from(scripts).expect("a run is short") * Self::SCALE)
     }
 
     fn for_next_run(&mut self) -> u64 {

@@ -115,8 +115,9 @@ impl Default for Throttle {
 impl Throttle {
     /// The throttle of one of so many shards.
     pub fn new(shards: usize) -> Self {
+        let shards = u64::try_from(shards).expect("a node has few shards");
         Self {
-            lanes: Class::ALL.map(|class| Lane::new(class, shards as u64)),
+            lanes: Class::ALL.map(|class| Lane::new(class, shards)),
             has_claim: false,
             waiting: BTreeSet::new(),
             parked: Vec::new(),

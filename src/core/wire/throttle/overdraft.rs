@@ -8,13 +8,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::demand::Class;
-use crate::limits::WRITE_TIMEOUT_MS;
 use crate::shard::ShardId;
 use crate::time::Mono;
 
 /// A lease ends after so many milliseconds, because its write may be stuck. If it ended before the
 /// usual timeout, writes would start at a fixed rate, however slowly they finish.
-pub(super) const LEASE_MS: u64 = WRITE_TIMEOUT_MS as u64 * 3 / 2;
+pub(super) const LEASE_MS: u64 = 3_000;
 /// The time that a write should take at most, in milliseconds.
 const TARGET_MS: u64 = 600;
 /// An overdraft that nobody has asked for in so many milliseconds starts afresh.
@@ -104,7 +103,7 @@ impl Overdraft {
         } else if !self.leases.contains_key(&unused) && !self.queue.contains(&shard) {
             self.queue.push_back(shard);
         }
-        for load in self.leases.len() as u64 + 1..=self.leases_max {
+        for load in (1..=self.leases_max).skip(self.leases.len()) {
             let Some(next) = self.queue.pop_front() else { break };
             self.leases.insert((next, None), Lease { since: now, load });
             woken.extend((next != shard).then_some(next));
