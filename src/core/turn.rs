@@ -200,6 +200,11 @@ impl Worker {
         self.shard.counters().conflicts_dropped
     }
 
+    /// Whether heavy writers on all shards should wait for this one's evictions.
+    pub fn is_eviction_outpaced(&self) -> bool {
+        self.shard.is_eviction_outpaced()
+    }
+
     /// The keys that this shard has evicted since it started.
     pub fn evicted(&self) -> u64 {
         self.shard.evicted()

@@ -69,6 +69,8 @@ pub(crate) struct Memory {
     pub(crate) links: Arc<LinkMemory>,
     /// Whether a large request is arriving beyond the budget of client buffers. Only one may.
     pub(crate) is_overdrawn: AtomicBool,
+    /// The shards whose evictions do not keep up with the writes.
+    pub(crate) outpaced_shards: AtomicUsize,
 }
 
 /// Returns free memory to the operating system. Recovery needs more memory than it leaves in use,
@@ -147,6 +149,7 @@ impl Memory {
             taken,
             links,
             wal: AtomicUsize::new(0),
+            outpaced_shards: AtomicUsize::new(0),
             is_overdrawn: AtomicBool::new(false),
         }
     }

@@ -104,6 +104,17 @@ class IdleNode(Case):
                 self.assertTrue(replies == [values[key] for key in keys])
 
 
+class Evicting(Case):
+    def test_batches_wait_for_the_evictions_of_another_shard(self):
+        node = self.cluster(3, "--memory-bytes", "64MiB", "--shards", 24, "--partitions", 64)[0]
+        node.cli("bucket", "set", "db3", "--evict")
+        with node.connect(3) as client:
+            for first in range(0, 75_000, 250):
+                pairs = [it for key in range(first, first + 250) for it in (f"{{t}}{key}", "v")]
+                self.assertEqual(client.call("MSET", *pairs), "OK")
+            self.assertLess(client.call("DBSIZE"), 75_000)
+
+
 class WithoutMajority(Case):
     def test_a_long_pipeline_is_refused(self):
         first, *others = self.cluster(3, "--shards", 1)

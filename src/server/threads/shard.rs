@@ -119,6 +119,8 @@ pub(crate) struct Shell {
     pub(crate) throttle: RefCell<Throttle>,
     /// The permits of started requests that have no connection here, by slot and number.
     pub(crate) detached_permits: RefCell<BTreeMap<(u32, u32), wire::Permit>>,
+    /// Whether this shard is counted among those whose evictions do not keep up.
+    is_outpaced: Cell<bool>,
     inline_fsync: InlineFsync,
     /// See [`Mail::Stop`].
     stopping: RefCell<Option<mpsc::Sender<()>>>,
@@ -168,6 +170,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         line: WaitQueue::default(),
         throttle: RefCell::new(Throttle::new(shared.shards.len())),
         detached_permits: RefCell::default(),
+        is_outpaced: Cell::new(false),
         inline_fsync: InlineFsync::default(),
         stopping: RefCell::default(),
         local: RefCell::default(),
@@ -277,7 +280,7 @@ impl Shell {
             shared.set_replication(replication);
         }
         shared.shards[usize::from(self.id.0)].pause_until(worker.pauses_links_until());
-        self.throttle.borrow_mut().set_congested(shared.peers.is_backed_up());
+        self.review_congestion(worker);
         let published = self.deliver_messages(worker, &mut self.touched.borrow_mut());
         // The latency that the throttle measures includes this step.
         let now = if self.throttle.borrow().in_flight() > 0 { shared.clock.now() } else { now };
@@ -291,6 +294,18 @@ impl Shell {
         }
         let deadlines = worker.deadline().into_iter().chain(self.handoffs.deadline());
         Due::At(deadlines.chain(self.throttle.borrow().deadline()).min())
+    }
+
+    /// Holds back heavy writers while a link or the evictions of any shard are behind.
+    fn review_congestion(&self, worker: &Worker) {
+        let (count, is_outpaced) =
+            (&self.shared.memory.outpaced_shards, worker.is_eviction_outpaced());
+        let outpaced = match (self.is_outpaced.replace(is_outpaced), is_outpaced) {
+            (false, true) => count.fetch_add(1, Ordering::Relaxed) + 1,
+            (true, false) => count.fetch_sub(1, Ordering::Relaxed) - 1,
+            (false, false) | (true, true) => count.load(Ordering::Relaxed),
+        };
+        self.throttle.borrow_mut().set_congested(outpaced > 0 || self.shared.peers.is_backed_up());
     }
 
     /// Publishes the status of the shard's replicas. Call it between turns.

@@ -378,6 +378,10 @@ impl Shard {
         self.shared.view.has_evicting_buckets()
     }
 
+    pub(crate) fn is_eviction_outpaced(&self) -> bool {
+        self.features.evictor.is_outpaced
+    }
+
     /// The keys that this shard has evicted since startup.
     pub(crate) fn evicted(&self) -> u64 {
         self.features.evictor.evicted

@@ -69,6 +69,11 @@ pub(crate) struct Evictor {
     degraded_until: Mono,
     /// Whether there is pressure and no key that could be evicted.
     is_stuck: bool,
+    /// Until when evictions count as making progress.
+    working_until: Mono,
+    /// Whether memory is nearly full although they do. Any shard may coordinate a write of this
+    /// one's keys, so the node should then start no heavy writes.
+    pub(crate) is_outpaced: bool,
     timer: Option<Mono>,
     /// The keys evicted since startup.
     pub(crate) evicted: u64,
@@ -142,6 +147,8 @@ impl Evictor {
         if self.resume <= now {
             self.choose(cx, consensus);
         }
+        self.is_outpaced =
+            now < self.working_until && self.is_behind(cx) && self.pressure(cx).keys > 0;
         let is_needed = cx.view.has_evicting_buckets() || !self.deleting.is_empty();
         let timers = [
             is_needed.then(|| now.plus_ms(CHECK_MS)),
@@ -240,6 +247,9 @@ impl Evictor {
                 let (call, left_ms) = delete(cx, consensus, key, level);
                 let deadline = now.plus_ms(2 * u64::from(left_ms));
                 self.expected.add(pages.weight);
+                if now >= self.degraded_until {
+                    self.working_until = now.plus_ms(left_ms.into());
+                }
                 let round_trip_ms = cx.latency.round_trips.longest_ms();
                 let start = self.window.start(now, self.deleting.len(), round_trip_ms);
                 self.deleting
@@ -263,6 +273,7 @@ impl Evictor {
             return;
         }
         sometimes!("a key was evicted");
+        self.working_until = now.plus_ms(WRITE_TIMEOUT_MS.into());
         self.evicted += u64::from(matches!(reply, Some(Reply::Written(it)) if it.existed));
         self.collecting.push(deletion.pages, now);
     }
