@@ -116,6 +116,9 @@ impl From<Reply> for api::Reply {
 
 impl Serialize for api::Reply {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let Self::Written(written) = self {
+            return serializer.serialize_newtype_variant("Reply", 1, "Written", written);
+        }
         // A result may be large, so it is not copied first.
         let released = if let Self::Evaluated { result, written } = self {
             encode_result(result, written.clone())

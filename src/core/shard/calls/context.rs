@@ -24,6 +24,7 @@ use crate::causality::NodeId;
 use crate::hash::{Key, Token};
 use crate::limits::{READ_TIMEOUT_MS, TURN_STEPS};
 use crate::marks::sometimes;
+use crate::shard::protocol::consensus::Envelope;
 use crate::shard::protocol::{
     CallId, Counters, Late, Message, Nack, Origin, Output, Route, Seq, ShardId,
 };
@@ -112,6 +113,17 @@ impl Context<'_> {
         } else {
             sometimes!("a message crossed to another shard of its node", self.view.is_me(to));
             self.out.messages.push((depends_on, to, message.fenced(self.view.ring_epoch())));
+        }
+    }
+
+    /// The same for a consensus message, without copying a whole [`Message`] in the usual case.
+    pub(crate) fn send_consensus(&mut self, depends_on: Seq, to: NodeId, envelope: Box<Envelope>) {
+        if self.view.is_me(to) || self.view.ring_epoch() > 0 {
+            self.send(depends_on, to, Message::Consensus(envelope));
+        } else {
+            self.out
+                .messages
+                .extend(std::iter::once_with(|| (depends_on, to, Message::Consensus(envelope))));
         }
     }
 

@@ -12,7 +12,7 @@ use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
-use crate::shard::protocol::{Message, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
+use crate::shard::protocol::{PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::open_rounds::OpenRounds;
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Duty, Partition, Record, Records, is_in_index};
@@ -98,18 +98,20 @@ impl Env<'_, '_> {
     }
 
     /// Sends at once.
+    #[inline]
     pub(super) fn send(&mut self, to: NodeId, body: Body) {
         self.send_after(Seq(0), to, body);
     }
 
     /// Sends once everything that was put in this partition is durable.
+    #[inline]
     pub(super) fn send_durably(&mut self, to: NodeId, body: Body) {
         self.send_after(self.owned().newest(), to, body);
     }
 
+    #[inline]
     pub(super) fn send_after(&mut self, depends_on: Seq, to: NodeId, body: Body) {
-        let envelope = Box::new(Envelope { partition: self.partition, body });
-        self.cx.send(depends_on, to, Message::Consensus(envelope));
+        self.cx.send_consensus(depends_on, to, Envelope::boxed(self.partition, body));
     }
 
     /// Reads a key with its full context. Without `needs_value` the payloads are left out, which

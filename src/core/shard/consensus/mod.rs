@@ -403,7 +403,9 @@ impl Consensus {
         if self.next_eviction.is_none() && self.recent_bytes > 0 {
             self.next_eviction = Some(now.plus_ms(EVICTION_MS));
         }
-        self.publish_replication(replication);
+        if replication.is_some() || self.replication.is_some() {
+            self.publish_replication(replication);
+        }
         released.unwrap_or_default()
     }
 
@@ -414,15 +416,17 @@ impl Consensus {
 }
 
 /// The quorums of a partition's log, if this shard is one of its replicas.
+#[inline]
 fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'a>> {
     cx.view.layout().filter(|layout| layout.has_level_2())?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
-    let is_member = quorums.members().any(|node| node == me);
+    let is_member =
+        quorums.current.contains(&me) || quorums.target.is_some_and(|it| it.contains(&me));
     (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
 }
 
 fn send_to_log(cx: &mut Context<'_>, to: NodeId, it: Envelope) {
-    cx.send(Seq(0), to, Message::Consensus(Box::new(it)));
+    cx.send_consensus(Seq(0), to, Box::new(it));
 }
 
 impl ConsensusLogs for Consensus {

@@ -62,6 +62,7 @@ pub(super) struct Quorums<'a> {
 
 impl<'a> Quorums<'a> {
     /// `None` if the layout has no such partition.
+    #[inline]
     pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
         let layout = view.layout()?;
         let other = layout.joint_replica_set(partition);

@@ -64,19 +64,21 @@ impl RecentResults {
 
     /// Takes in a decided entry.
     pub(super) fn learn(&mut self, entry: &LogEntry, now: Mono) {
-        let Head { id, parent, window, .. } = entry.head;
-        if self.last.is_some_and(|last| last == id || last.index > id.index) {
+        let Head { id, parent, window, .. } = &entry.head;
+        if self.last.as_ref().is_some_and(|last| {
+            last.index > id.index || last.index == id.index && last.ballot == id.ballot
+        }) {
             return;
         }
         let carrier = entry.items.last().filter(|item| item.dots.is_empty());
         let payload =
             carrier.and_then(|item| with_values(item.object.entries.first()?, &entry.items));
-        if parent.is_none() || parent != self.last || entry.items.is_empty() {
+        if parent.is_none() || *parent != self.last || entry.items.is_empty() {
             let earlier = payload.as_ref().and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
             let missed_ms = earlier.map_or(window.newest_ms, |(earlier_ms, _)| earlier_ms);
             self.forgotten_ms = self.forgotten_ms.max(missed_ms);
         }
-        self.last = Some(id);
+        self.last = Some(*id);
         if let Some(payload) = payload {
             self.bytes += OVERHEAD_BYTES + payload.len();
             let expiry = now.plus_ms(LOG_RECENT_MS);
@@ -99,11 +101,15 @@ impl RecentResults {
         self.forgotten_ms.max(missed_ms)
     }
 
+    pub(super) fn is_crowded(&self, other_bytes: usize) -> bool {
+        self.bytes + other_bytes > LOG_RECENT_BYTES_MAX
+    }
+
     /// Drops the results that are old, or too many beside the `other_bytes` of the shard's other
     /// logs.
     pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) {
         loop {
-            let is_crowded = self.bytes + other_bytes > LOG_RECENT_BYTES_MAX;
+            let is_crowded = self.is_crowded(other_bytes);
             let Some(cached) = self.entries.pop_front_if(|it| is_crowded || it.expiry <= now)
             else {
                 break;

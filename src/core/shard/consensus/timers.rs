@@ -21,6 +21,8 @@ pub(super) struct Alarm {
     due: Option<Mono>,
     /// The timer that it has joined, which is not later than `due`.
     timer: Option<Mono>,
+    /// Whether it has found other alarms there.
+    is_shared: bool,
 }
 
 impl<Id: PartialEq> Timers<Id> {
@@ -33,9 +35,11 @@ impl<Id: PartialEq> Timers<Id> {
     pub(super) fn set(&mut self, id: Id, alarm: &mut Alarm, due: Option<Mono>, now: Mono) {
         let was_set = std::mem::replace(&mut alarm.due, due).is_some();
         if let Some(due) = due.filter(|&due| alarm.timer.is_none_or(|timer| due < timer)) {
-            alarm.timer = Some(self.join(id, due, now));
+            let (timer, is_shared) = self.join(id, due, now);
+            (alarm.timer, alarm.is_shared) = (Some(timer), is_shared);
         } else if was_set
             && due.is_none()
+            && !alarm.is_shared
             && let Some(timer) =
                 alarm.timer.take_if(|at| self.0.get(at).is_some_and(|ids| *ids == [id]))
         {
@@ -63,7 +67,9 @@ impl<Id: PartialEq> Timers<Id> {
         self.0.clear();
     }
 
-    fn join(&mut self, id: Id, due: Mono, now: Mono) -> Mono {
+    /// Returns the timer, and whether it has other alarms.
+    #[inline(never)]
+    fn join(&mut self, id: Id, due: Mono, now: Mono) -> (Mono, bool) {
         // An alarm that is nearly due gets its exact time, or it would move again and again.
         let earliest = Mono(due.0.saturating_sub(SHARING_US));
         if earliest > now
@@ -71,10 +77,11 @@ impl<Id: PartialEq> Timers<Id> {
             && at >= earliest
         {
             ids.push(id);
-            return at;
+            return (at, true);
         }
-        self.0.entry(due).or_default().push(id);
-        due
+        let ids = self.0.entry(due).or_default();
+        ids.push(id);
+        (due, ids.len() > 1)
     }
 }
 

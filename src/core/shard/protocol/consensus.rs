@@ -298,6 +298,12 @@ impl Ballot {
 }
 
 impl Envelope {
+    /// It allocates first, so that the compiler writes only the fields of this kind of body.
+    #[inline]
+    pub(crate) fn boxed(partition: PartitionId, body: Body) -> Box<Self> {
+        Box::write(Box::new_uninit(), Self { partition, body })
+    }
+
     /// The shard that it is for.
     pub(crate) fn route(&self) -> Route {
         if let Body::Done { call, .. } = &self.body {

@@ -115,7 +115,7 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        mut round: Round,
+        mut round: Box<Round>,
         mut read: LocalRead,
     ) -> Result<RoundState, Resign> {
         match read.advance(env, &mut round) {
@@ -142,7 +142,7 @@ impl Leader {
         }
     }
 
-    fn choose_check(&mut self, env: &Env<'_, '_>, round: Round) -> RoundState {
+    fn choose_check(&mut self, env: &Env<'_, '_>, round: Box<Round>) -> RoundState {
         let keys = round.snapshot.objects.keys();
         if env.quorums.has_primary || is_alone(env) || env.cx.view.are_single_partition(keys) {
             RoundState::Ready(round, Check::Unneeded)
@@ -157,7 +157,7 @@ impl Leader {
     fn read_majority(
         &mut self,
         env: &mut Env<'_, '_>,
-        mut round: Round,
+        mut round: Box<Round>,
         mut read: MajorityRead,
     ) -> RoundState {
         let has_queue = self.requests.front().is_some();
@@ -177,7 +177,7 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         head: Head,
-        (mut round, check): (Round, Check),
+        (mut round, check): (Box<Round>, Check),
     ) -> RoundState {
         let (term, cold_before) = (&self.proposer.term, self.requests.cold_len());
         round.snapshot.mark_unsettled_writes(env);

@@ -125,7 +125,7 @@ impl ConsensusLog {
         while let Some((from, at, envelope)) =
             self.inbox.pop_front_if(|(_, at, it)| replica.is_ready_for(env, &mut it.body, *at))
         {
-            replica.on_message(env, &mut self.leader, (from, at), envelope.body);
+            replica.on_message(env, &mut self.leader, (from, at), envelope);
         }
         replica.follower.advance(env, &mut replica.acceptor);
         let has_primary = env.quorums.has_primary;
@@ -161,7 +161,9 @@ impl ConsensusLog {
             LastVote::Recent(due) => Some(due),
             LastVote::Settled | LastVote::Applied | LastVote::Pending => None,
         };
-        replica.follower.recent.evict(env.now(), env.other_recent_bytes);
+        if replica.follower.recent.is_crowded(env.other_recent_bytes) {
+            replica.follower.recent.evict(env.now(), env.other_recent_bytes);
+        }
         let (torn, nudging) = (replica.watch_torn_trees(env), replica.nudge(env));
         earliest([leading, watching, settling, tending, torn, nudging])
     }
@@ -373,14 +375,15 @@ impl Replica {
         !unchanged::is_awaiting_disk(env, abridged, arrived)
     }
 
+    #[allow(clippy::boxed_local, reason = "moving a whole body out of its box would copy it")]
     fn on_message(
         &mut self,
         env: &mut Env<'_, '_>,
         leader: &mut Option<Box<Leader>>,
         (from, at): (NodeId, Mono),
-        body: Body,
+        envelope: Box<Envelope>,
     ) {
-        match body {
+        match envelope.body {
             Body::Submit { call, left_ms, avoid, job } => {
                 let deadline = at.plus_ms(left_ms.into());
                 let caller = Caller { node: from, call, arrived: at, deadline };

@@ -87,45 +87,49 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
 /// The result is valid only if the decoder has not failed.
 pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
     let (partition, kind) = input.take();
-    let done = |call, reply| Body::Done { call, result: Done::Reply(Box::new(reply)) };
-    let body = match kind {
-        SUBMIT => Body::Submit {
-            call: input.take(),
-            left_ms: input.take(),
-            avoid: input.take(),
-            job: Job {
+    let done = |call, reply| {
+        Envelope::boxed(partition, Body::Done { call, result: Done::Reply(Box::new(reply)) })
+    };
+    // Each kind is boxed by itself, which copies only its own fields.
+    Some(match kind {
+        SUBMIT => {
+            let (call, left_ms, avoid) = (input.take(), input.take(), input.take());
+            let job = Job {
                 task: take_task(input)?,
                 id: input.take(),
                 is_retry: input.take(),
                 previous: input.take(),
                 has_session: input.take(),
                 copies: input.take::<u8>().into(),
-            },
-        },
+            };
+            Envelope::boxed(partition, Body::Submit { call, left_ms, avoid, job })
+        }
         WRITTEN => done(input.take(), Reply::Written(input.take())),
         EVALUATED => done(
             input.take(),
             Reply::Evaluated { written: input.take(), result: input.postcard()? },
         ),
         APPEND => input.section(|input| match input.take() {
-            Some(basis) => Body::Offer(take_append(input), basis),
-            None => Body::Append(take_append(input)),
+            Some(basis) => Envelope::boxed(partition, Body::Offer(take_append(input), basis)),
+            None => Envelope::boxed(partition, Body::Append(take_append(input))),
         }),
-        VOTE => Body::Progress(Progress {
-            ballot: input.take(),
-            serial: input.take(),
-            status: VoterStatus::Voter,
-            accepted: input.take(),
-            applied: input.take(),
-            is_full: input.take(),
-            clock: None,
-            objects: input.take(),
-        }),
-        DECIDED => Body::Decided(input.take()),
-        OTHER => input.postcard()?,
+        VOTE => {
+            let progress = Progress {
+                ballot: input.take(),
+                serial: input.take(),
+                status: VoterStatus::Voter,
+                accepted: input.take(),
+                applied: input.take(),
+                is_full: input.take(),
+                clock: None,
+                objects: input.take(),
+            };
+            Envelope::boxed(partition, Body::Progress(progress))
+        }
+        DECIDED => Envelope::boxed(partition, Body::Decided(input.take())),
+        OTHER => Envelope::boxed(partition, input.postcard()?),
         _ => return None,
-    };
-    Some(Box::new(Envelope { partition, body }))
+    })
 }
 
 /// A flag, and then either a transaction without a scope or any task in postcard.

@@ -200,7 +200,10 @@ impl Proposer {
         if *phase == Phase::Decided || !self.term.has_quorum(env, |it| it.has_accepted(entry)) {
             return None;
         }
-        apply(env, replica, Arc::clone(entry));
+        // The leader's deciding vote has applied it already.
+        if replica.follower.is_applying() || replica.follower.learned() != Some(entry.head) {
+            apply(env, replica, Arc::clone(entry));
+        }
         self.broadcaster.abridged = None;
         (*entry, *phase) = (Arc::new(entry.without_values()), Phase::Decided);
         Some(entry.head.id)

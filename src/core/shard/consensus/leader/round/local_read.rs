@@ -14,7 +14,7 @@ use crate::shard::protocol::consensus::payload_bytes;
 
 #[derive(Debug)]
 pub(crate) struct LocalRead {
-    lister: Option<Lister>,
+    lister: Option<Box<Lister>>,
     /// Bytes of the values that were read.
     bytes: usize,
     /// The position in the first request's keys at which the next step continues.
@@ -34,7 +34,7 @@ pub(crate) enum ReadStop {
 impl LocalRead {
     pub(super) fn new(waiters: &[Waiter]) -> Self {
         let lister = waiters.first().and_then(|first| Lister::for_task(&first.job.task));
-        Self { lister, bytes: 0, resume_at: 0 }
+        Self { lister: lister.map(Box::new), bytes: 0, resume_at: 0 }
     }
 
     pub(super) fn needs_listing(&self) -> bool {
@@ -49,7 +49,7 @@ impl LocalRead {
     ) -> Result<usize, ReadStop> {
         if let Some(lister) = &mut self.lister {
             lister.advance(env)?;
-            round.snapshot.listing = self.lister.take().map(Lister::finish);
+            round.snapshot.listing = self.lister.take().map(|lister| (*lister).finish());
         }
         let (mut waiting, mut count) = (0, 0);
         for waiter in &round.waiters {

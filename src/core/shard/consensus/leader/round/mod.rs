@@ -35,14 +35,14 @@ pub(super) enum RoundState {
     /// The next round may begin once the newest entry is decided.
     #[default]
     Idle,
-    ReadingLocally(Round, LocalRead),
-    ReadingMajority(Round, MajorityRead),
+    ReadingLocally(Box<Round>, LocalRead),
+    ReadingMajority(Box<Round>, MajorityRead),
     /// All keys are read. The leader evaluates the round in the same step.
-    Ready(Round, Check),
+    Ready(Box<Round>, Check),
     /// The round was evaluated, and another replica has yet to agree with what was read.
     Offered(Offer),
     /// The round wrote nothing after the given entry, and some of its requests wait for pages.
-    Paused(Round, MajorityRead, EntryId),
+    Paused(Box<Round>, MajorityRead, EntryId),
 }
 
 /// The requests of a round, and what was read for them.
@@ -71,13 +71,14 @@ impl RoundState {
     /// Begins the round after entry `head`, on the read of a paused round if possible.
     pub(super) fn begin(self, env: &Env<'_, '_>, waiters: Vec<Waiter>, head: EntryId) -> Self {
         let (local_read, round) = (LocalRead::new(&waiters), Round::new(env, waiters));
-        if let Self::Paused(paused, read, parent) = self
+        if let Self::Paused(mut paused, read, parent) = self
             && parent == head
             && paused.has_read_for(&round, read.serial)
             && !local_read.needs_listing()
         {
             sometimes!("requests that had waited for pages kept their majority read");
-            return Self::Ready(Round { waiters: round.waiters, ..paused }, Check::Majority(read));
+            paused.waiters = round.waiters;
+            return Self::Ready(paused, Check::Majority(read));
         }
         Self::ReadingLocally(round, local_read)
     }
@@ -131,7 +132,7 @@ impl RoundState {
 }
 
 impl Round {
-    fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Self {
+    fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Box<Self> {
         let needs_values = |Waiter { job: Job { task, previous, .. }, .. }: &Waiter| {
             // What a majority lacks may have to be written back, values included.
             let wants_values = task.command().is_some_and(|command| {
@@ -147,7 +148,7 @@ impl Round {
             }
             keys
         });
-        Self { waiters, wanted, snapshot: Snapshot::default(), corrupt: BTreeSet::new() }
+        Box::new(Self { waiters, wanted, snapshot: Snapshot::default(), corrupt: BTreeSet::new() })
     }
 
     fn wants_value(&self, key: &Key) -> bool {
