@@ -216,8 +216,13 @@ impl Connection {
         let Series { commands, names, values, length } =
             Series::of(buffer, marks, self.value_bytes_max);
         let (is_read, bucket, now) = (values.is_empty(), self.session.bucket, facts.now.mono);
-        // Commands behind SETs would wait for an fsync that they can otherwise share.
-        let is_worthwhile = length == buffer.len() || is_read && names.len() >= LEADING_KEYS_MIN;
+        // Commands behind SETs would wait for an fsync that they can otherwise share. Single SETs
+        // form larger groups for the disk when a turn hands them off.
+        let is_worthwhile = if is_read {
+            length == buffer.len() || names.len() >= LEADING_KEYS_MIN
+        } else {
+            length == buffer.len() && names.len() > 1
+        };
         let all = || names.iter().filter_map(|name| buffer.get(name.clone()));
         let is_elsewhere = |name: &[u8]| {
             let partition = Token::of_slot(slot(name)).0.partition(layout.partitions);
