@@ -19,6 +19,7 @@ mod parts;
 pub(crate) mod redis_settings;
 mod reply;
 mod request;
+pub(crate) mod scored;
 pub mod search;
 mod snapshot;
 pub mod transaction;

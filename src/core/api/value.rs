@@ -1,17 +1,19 @@
 //! The result of a command, independent of the version of the protocol.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::api::scored::Scored;
 use crate::api::transaction::{Statement, Wait};
 use crate::api::{Reply, Written};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
 
 /// The bytes that an element of a reply counts as, besides its own.
-const ELEMENT_BYTES: usize = 16;
+pub(super) const ELEMENT_BYTES: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub(crate) enum Value {
     Null,
     /// The result of an EXEC whose watched keys have changed.
@@ -37,6 +39,25 @@ pub(crate) enum Value {
     /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
     /// a null array if its client does not wait any longer.
     Blocked(Box<Statement>, Wait),
+    /// A compact form of `Pairs` of a name and a double, as which it is stored and sent.
+    #[serde(skip)]
+    Scored(Box<Scored>),
+}
+
+// With `remote = "Self"`, the derived code becomes the inherent functions that these call.
+impl Serialize for Value {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let Self::Scored(scored) = self {
+            return Self::serialize(&scored.expanded(), serializer);
+        }
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Value {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +108,10 @@ impl Value {
     pub(crate) fn remove_types(&mut self) {
         match self {
             Self::Typed(_, plain) => *self = std::mem::replace(plain, Self::Null),
+            Self::Scored(scored) => {
+                *self = scored.expanded();
+                self.remove_types();
+            }
             Self::Array(items) | Self::Set(items) => items.iter_mut().for_each(Self::remove_types),
             Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {
                 pairs
@@ -109,6 +134,7 @@ impl Value {
     pub(crate) fn for_each_bulk(&mut self, visit: fn(&mut Bytes)) {
         match self {
             Self::Bulk(bytes) => visit(bytes),
+            Self::Scored(scored) => scored.names_mut().for_each(visit),
             Self::Typed(_, plain) => plain.for_each_bulk(visit),
             Self::Array(items) | Self::Set(items) => {
                 for item in items {
@@ -153,6 +179,7 @@ impl Value {
             Self::Bulk(bytes) => bytes.len(),
             Self::Blocked(statement, _) => statement.frame.len(),
             Self::Typed(_, plain) => plain.bytes(),
+            Self::Scored(scored) => scored.bytes(),
             Self::Simple(text) | Self::Error(text) => text.len(),
             Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
             Self::Map(pairs) | Self::Pairs(pairs) | Self::NestedMap(pairs) => {

@@ -1,9 +1,10 @@
-//! Which members of a large convergent collection some commands need for their replies.
+//! Which members of a large collection some commands need for their replies.
 
 use super::Arguments;
 use super::commands::{self, Group};
 use super::eval::scans::wanted_page;
 use crate::api::Transaction;
+use crate::api::collection::Kind;
 use crate::api::convergent::chunks::Wanted;
 
 /// What the reads of a transaction need of each of its keys; `None` if the head is enough.
@@ -33,4 +34,23 @@ pub(crate) fn wanted_members(transaction: &Transaction) -> Vec<Option<Wanted>> {
         }
     }
     all
+}
+
+/// Whether a transaction is a common read that the head of such a collection never answers. That
+/// saves trying it on the head. `false` implies nothing.
+pub(crate) fn surely_reads_pages(transaction: &Transaction, kind: Kind) -> bool {
+    let [statement] = &transaction.statements[..] else { return false };
+    let arguments = Arguments::of(statement, transaction.bucket);
+    let includes_first = || {
+        arguments.at(2) == b"0"
+            && arguments.number::<i64>(3).is_some_and(|last| last >= -1)
+            && (4..arguments.len()).all(|index| arguments.is(index, "withscores"))
+    };
+    match (kind, commands::find(arguments.at(0)).map_or("", |command| command.name)) {
+        (Kind::Hash, "hexists" | "hget" | "hgetall" | "hmget")
+        | (Kind::Set, "sismember" | "smembers" | "smismember")
+        | (Kind::SortedSet, "zmscore" | "zscore") => true,
+        (Kind::List, "lrange") | (Kind::SortedSet, "zrange" | "zrevrange") => includes_first(),
+        _ => false,
+    }
 }

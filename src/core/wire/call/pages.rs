@@ -11,15 +11,15 @@ use std::vec;
 
 use super::Replies;
 use super::witness::Asked;
+use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
-use crate::api::collection::{self, Kind};
 use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
 use crate::api::{Command, Consistency, Fault, Op, Read, Reply, Request, Transaction};
 use crate::causality::{Entry, Ring, SessionPart};
 use crate::hash::{Key, Token};
 use crate::limits::{ANSWER_BYTES_MAX, PAGE_READ_TIMEOUT_MS, WHOLE_COLLECTION_BYTES_MAX};
 use crate::redis::eval::{self, Stop};
-use crate::redis::wanted::wanted_members;
+use crate::redis::wanted::{surely_reads_pages, wanted_members};
 use crate::time::{Mono, Now};
 
 /// The values that an answer shows.
@@ -84,11 +84,12 @@ impl<'a> Shown<'a> {
 
     /// The size of a key's collection, if this shows one that is in pages.
     fn paged(self, siblings: &[Entry]) -> Option<(Kind, usize)> {
-        let shown = siblings.iter().take(if self.has_losers { usize::MAX } else { 1 });
-        let entry = shown.into_iter().find(|entry| Head::of(entry).is_some())?;
-        let size = |entry: &Entry| collection::bytes(Kind::of(entry), &entry.payload);
-        let fits = siblings.iter().all(|it| Head::of(it).is_none() || size(it) <= self.bytes_max);
-        fits.then(|| (Kind::of(entry), size(entry)))
+        let size = |entry: &Entry| Some(Head::of(entry)?.inline_bytes(Kind::of(entry)));
+        let mut shown = siblings.iter().take(if self.has_losers { usize::MAX } else { 1 });
+        let found = shown.find_map(|entry| size(entry).map(|bytes| (Kind::of(entry), bytes)))?;
+        let fits = self.bytes_max == usize::MAX
+            || siblings.iter().filter_map(size).all(|bytes| bytes <= self.bytes_max);
+        fits.then_some(found)
     }
 
     /// Whether a reply has a head that this shows.
@@ -98,7 +99,7 @@ impl<'a> Shown<'a> {
 }
 
 impl PageReads {
-    /// For a transaction that only reads, in a ring of so many partitions.
+    /// For a transaction that only reads and has found a head, in a ring of so many partitions.
     pub(in crate::wire) fn of_transaction(
         replies: Replies,
         transaction: Transaction,
@@ -106,6 +107,12 @@ impl PageReads {
     ) -> Self {
         if reads(&replies).any(|read| read.is_some_and(has_chunks)) {
             return Self::of_members(replies, transaction);
+        }
+        if let [Reply::Read(read)] = replies.as_slice()
+            && let [head] = &read.siblings[..]
+            && surely_reads_pages(&transaction, Kind::of(head))
+        {
+            return Self::new(replies, vec![Command::Transaction(transaction)], Vec::new());
         }
         // The clock is not needed to see whether the heads are enough, as they are for LLEN.
         let now = Now { mono: Mono(0), unix_ms: 0 };

@@ -3,6 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::Version;
+use crate::api::scored::Scored;
 use crate::redis::{Type, Value};
 use crate::wire::write::{put_decimal, put_length};
 
@@ -104,6 +105,7 @@ impl Writer<'_> {
             Value::Receivers(_) => self.number(0),
             Value::Bulk(bytes) => self.bulk(bytes),
             Value::Typed(kind, plain) => self.typed(*kind, plain),
+            Value::Scored(scored) => self.scored(scored),
             Value::Simple(text) => self.simple(text),
             Value::Error(text) => self.error(text),
             Value::Array(items) | Value::Set(items) => {
@@ -127,6 +129,23 @@ impl Writer<'_> {
                     self.value(name);
                     self.value(item);
                 }
+            }
+        }
+    }
+
+    fn scored(&mut self, scored: &Scored) {
+        let (pairs, is_two) = (scored.pairs(), self.version == Version::Two);
+        self.array(if is_two { 2 * pairs.len() } else { pairs.len() });
+        for (name, score) in pairs {
+            if is_two {
+                self.bulk(name);
+                self.bulk(score);
+            } else {
+                self.array(2);
+                self.bulk(name);
+                self.out.put_u8(b',');
+                self.out.put_slice(score);
+                self.out.put_slice(b"\r\n");
             }
         }
     }

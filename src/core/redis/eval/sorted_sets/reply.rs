@@ -1,10 +1,9 @@
 //! Members and scores in replies.
 
-use bytes::Bytes;
-
 use crate::api::Fault;
 use crate::api::collection::Score;
 use crate::api::collection::sorted_set::Member;
+use crate::api::scored::Scored;
 use crate::redis::eval::Meter;
 use crate::redis::eval::ranks::bulks;
 use crate::redis::numbers::double;
@@ -34,18 +33,10 @@ pub(super) fn members(
     if !has_scores {
         return Ok(bulks(members.into_iter().map(|member| member.name)));
     }
-    // The texts of all scores share one allocation.
-    let mut texts = Vec::with_capacity(8 * members.len());
-    let mut lengths = Vec::with_capacity(members.len());
-    for Member { score, .. } in &members {
+    let mut scored = Scored::with_capacity(members.len());
+    for Member { name, score } in members {
         meter.spend(double::printing_steps(score.number()) as u64)?;
-        let start = texts.len();
-        double::put_score(&mut texts, *score);
-        lengths.push(texts.len() - start);
+        scored.push(name, |out| double::put_score(out, score));
     }
-    let mut texts = Bytes::from(texts);
-    let pair = |(member, length): (Member, usize)| {
-        (Value::Bulk(member.name), Value::typed(Type::Double, Value::Bulk(texts.split_to(length))))
-    };
-    Ok(Value::Pairs(members.into_iter().zip(lengths).map(pair).collect()))
+    Ok(Value::Scored(Box::new(scored)))
 }
