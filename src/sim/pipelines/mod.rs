@@ -28,7 +28,7 @@ use super::world::{Env, Family, SimEvent, SimRng};
 use crate::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
 use crate::clients::family::ClientFamily;
 use crate::clients::pace;
-use model::{BRIEF_TTL_MS, Command, INCREMENT, Model};
+use model::{BRIEF_TTL_MS, Command, INCREMENT, Model, SetOption};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
 const REFUSED_BEHIND_UNKNOWN: &str = "N2 nothing overtakes a write of unknown outcome";
@@ -61,6 +61,8 @@ pub(crate) struct PipelineClient {
     /// The commands and replies on the current keys, for the report of a violation.
     transcript: String,
     sent: Option<Sent>,
+    /// The serial of each connection, if its last preamble has selected database 0.
+    prepared: [Option<u64>; CONNECTIONS],
 }
 
 /// A pipeline that waits for its replies.
@@ -69,6 +71,7 @@ struct Sent {
     connection: usize,
     at_us: u64,
     commands: Vec<Command>,
+    preamble: usize,
     /// Those to the preamble come first.
     replies: Vec<Reply>,
 }
@@ -85,6 +88,7 @@ impl PipelineClient {
             checked: 0,
             transcript: String::new(),
             sent: None,
+            prepared: [None; CONNECTIONS],
         }
     }
 
@@ -106,10 +110,18 @@ impl PipelineClient {
         if (roams || !io.is_connected(connection)) && !io.connect(connection, Some(via)) {
             return;
         }
+        let (turn, serial) = (connection - self.first, io.connections[connection].serial);
+        if io.env.options.replicas == 1
+            && self.prepared[turn] == Some(serial)
+            && self.random.random_range(0..4) > 0
+        {
+            return self.send_series(io, connection);
+        }
         // A lost site may take a log's majority with it, unless the run has clients of the log.
         let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
         let counts =
             has_log && io.truth.feature_level() >= 2 && level == "quorum" && self.random.random();
+        self.prepared[turn] = (!counts).then_some(serial);
         let commands = if counts { self.draw_counts() } else { self.draw() };
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));
         // A node parses nothing behind a connection's first use of a script until that is answered,
@@ -119,7 +131,45 @@ impl PipelineClient {
             write!(text, "{}\r\n", command.line()).expect("writing to a String cannot fail");
         }
         io.send(connection, text.into());
-        self.sent = Some(Sent { connection, at_us: io.env.now_us, commands, replies: Vec::new() });
+        self.sent = Some(Sent {
+            connection,
+            at_us: io.env.now_us,
+            commands,
+            preamble: PREAMBLE,
+            replies: Vec::new(),
+        });
+    }
+
+    /// Sends only reads or only plain SETs, as arrays, which a lone replica runs on its short path.
+    fn send_series(&mut self, io: &mut Io<'_>, connection: usize) {
+        let writes: bool = self.random.random();
+        let mut commands: Vec<Command> = (0..COMMANDS_MAX).flat_map(|_| self.draw()).collect();
+        // That path applies the SETs of a key without waiting, which N2 allows only on one node.
+        let (mut seen, is_alone) = (BTreeSet::new(), io.env.options.founders() == 1);
+        commands.retain(|command| {
+            if let Command::Set(key, _, SetOption::None) = command {
+                writes && (is_alone || seen.insert(key.clone()))
+            } else {
+                !writes && matches!(command, Command::Get(_) | Command::Mget(_))
+            }
+        });
+        commands.truncate(self.random.random_range(1..=COMMANDS_MAX));
+        let mut text = String::new();
+        for line in commands.iter().map(Command::line) {
+            let words = line.split_whitespace();
+            write!(text, "*{}\r\n", words.clone().count())
+                .expect("writing to a String cannot fail");
+            for word in words {
+                write!(text, "${}\r\n{word}\r\n", word.len())
+                    .expect("writing to a String cannot fail");
+            }
+        }
+        if !commands.is_empty() {
+            io.send(connection, text.into());
+            let at_us = io.env.now_us;
+            self.sent =
+                Some(Sent { connection, at_us, commands, preamble: 0, replies: Vec::new() });
+        }
     }
 
     /// Closes both connections, after which the client cannot know what its keys hold.
@@ -132,7 +182,7 @@ impl PipelineClient {
     /// Compares the replies to a pipeline with the model.
     fn check(&mut self, io: &mut Io<'_>, sent: &Sent) {
         let mut unknown: BTreeSet<&String> = BTreeSet::new();
-        for (command, reply) in sent.commands.iter().zip(&sent.replies[PREAMBLE..]) {
+        for (command, reply) in sent.commands.iter().zip(&sent.replies[sent.preamble..]) {
             let (found, keys) = (command.describe(reply), command.keys());
             let turn = sent.connection - self.first + 1;
             write!(self.transcript, " ({turn}) {} -> {found:.40};", command.line())
@@ -217,7 +267,7 @@ impl ClientFamily for PipelineClient {
         match self.sent.take() {
             None if pace::is_resting(io.env) => {}
             None => self.send(io),
-            Some(sent) if sent.replies.len() >= PREAMBLE + sent.commands.len() => {
+            Some(sent) if sent.replies.len() >= sent.preamble + sent.commands.len() => {
                 self.check(io, &sent);
             }
             Some(sent) if io.keeps_waiting(sent.connection, sent.at_us) => self.sent = Some(sent),
