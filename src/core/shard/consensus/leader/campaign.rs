@@ -22,6 +22,9 @@ use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::log::acceptor::rank;
 use crate::shard::protocol::consensus::{Ballot, Body, EntryId, Head, LogEntry, Vote, Window};
 
+/// How often a candidate asks for missing writes before it yields to a majority that has them.
+const CATCH_UPS_MAX: usize = 5;
+
 #[derive(Debug, Default)]
 pub(super) struct Campaign {
     promises: BTreeMap<NodeId, Promise>,
@@ -29,6 +32,8 @@ pub(super) struct Campaign {
     catch_ups: usize,
     /// A replica that holds the writes that the candidate lacks.
     source: Option<NodeId>,
+    /// How many replicas hold them.
+    source_count: usize,
     pub(super) survivors: Survivors,
 }
 
@@ -76,8 +81,9 @@ impl Campaign {
                 }
             }
         }
+        let is_slow = self.catch_ups > CATCH_UPS_MAX && self.source_count >= env.quorums.majority();
         // A full candidate would refuse the writes that it must apply before it can lead.
-        self.source.filter(|_| env.is_full()).map_or(Recovery::Wait, Recovery::YieldTo)
+        self.source.filter(|_| is_slow || env.is_full()).map_or(Recovery::Wait, Recovery::YieldTo)
     }
 
     fn votes(&self) -> impl Iterator<Item = &Vote> {
@@ -173,6 +179,7 @@ impl Campaign {
         let others = self.promises.iter().filter(|(node, _)| **node != env.me);
         let mut sources: Vec<_> = others.map(|(node, (vote, _))| (!holds(vote), *node)).collect();
         sources.sort_unstable();
+        self.source_count = sources.iter().filter(|(lacks, _)| !lacks).count();
         self.source = sources.first().filter(|(lacks, _)| !lacks).map(|&(_, node)| node);
         if let Some(&(_, node)) = sources.get(self.catch_ups % sources.len().max(1)) {
             let clock = env.owned().clock().clone();

@@ -240,3 +240,22 @@ fn a_full_replica_applies_its_vote_when_the_entry_is_proposed_without_values() {
     assert!(matches!(reply, Reply::Read(_)), "{reply:?}");
     assert_eq!(value(&mut world, 1).as_deref(), Some("2"));
 }
+
+/// An impatient coordinator asks node 2 to lead, whose catch-up takes long.
+#[test]
+fn a_candidate_that_is_far_behind_yields_to_the_majority() {
+    let mut world = upgraded_world(1);
+    world.loses_syncs = true;
+    world.cut = [(0, 2), (1, 2)].into();
+    for expected in 2..5 {
+        assert_eq!(count(&world.call(0, increment())), expected);
+    }
+    world.cut.clear();
+    let job = Job::internal(Task::Barrier, 0);
+    let body = Body::Submit { call: CallId(0), left_ms: 2_000, avoid: vec![node_id(0)], job };
+    let message = Message::Consensus(Box::new(Envelope { partition: PartitionId(0), body }));
+    world.step(2, 0, Input::Peer { from: node_id(1), message });
+    pass(&mut world, 20);
+    assert!(leaders(&world).contains(&2));
+    assert_eq!(count(&world.call(1, Request { left_ms: 1_000, ..increment() })), 5);
+}
