@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use crate::api::{Consistency, Mode};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, LayoutSitesExt, Recall, View};
+use crate::cluster::{Layout, LayoutRingExt, LayoutSitesExt, Recall, View};
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::shard::{Forecast, ReplicaCondition, Shortage};
@@ -103,7 +103,10 @@ impl Evidence<'_> {
 
     fn logs(&self) -> Option<Failure> {
         let is_masterless = self.layout.mode() == Mode::Masterless;
-        if !is_masterless && self.gauges.replication().is_none_or(|it| it.primary.is_none()) {
+        // Only the holders of the data get heartbeats from the primary.
+        let hears_primary =
+            !is_masterless && self.layout.holders(PartitionId(0)).contains(&self.view.me);
+        if hears_primary && self.gauges.replication().is_none_or(|it| it.primary.is_none()) {
             return Some(Failure::of_node("there is no primary"));
         }
         let level = self.layout.buckets.policy_in_effect(BucketId::default()).consistency();
