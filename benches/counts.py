@@ -66,7 +66,7 @@ ON_ONE_KEY = ("LPUSH", "ZADD", "ZRANGE")
 ALLOCATORS = ("mi_malloc", "mi_zalloc", "mi_realloc")
 COST_LINE = re.compile(r"[0-9+*-]")
 LEFT_OUT = ("sha2::sha256::", "clock_gettime")
-PERIODIC = ("*Features::on_tick", "*Control::step", "*::compare_digests", "*::review_status")
+PERIODIC = ("*Features::on_tick", "*Control::step", "*::on_digests", "*::review_status")
 PARTITIONS = 1024
 TIMEOUT_SECONDS = 120
 # The nodes of a new cluster read before each write until they trust their clocks.
