@@ -666,14 +666,7 @@ impl Process {
             };
             let mut shard = Shard::new(config);
             shard.set_loss_fingerprint(found.damage.fingerprint());
-            shard.set_segment_bytes(setup.log.segment_bytes);
-            shard.set_page_bytes(setup.page_bytes);
-            if setup.has_keyspace_events {
-                shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));
-            }
-            shard.set_content_check_pause_ms(setup.content_check_ms);
-            shard.set_journal_bytes(setup.journal_bytes);
-            shard.set_evictable_keys_max(setup.evictable_keys_max);
+            configure(&mut shard, setup);
             Lane::new(Worker::new(shard, recovered.store).observed(), setup.log.shards.into())
         });
         let mut running = Running {
@@ -702,6 +695,17 @@ impl Process {
         running.control(now, cluster::Input::Tick, &mut self.log, out);
         self.running = Some(running);
     }
+}
+
+fn configure(shard: &mut Shard, setup: &Setup) {
+    shard.set_segment_bytes(setup.log.segment_bytes);
+    shard.set_page_bytes(setup.page_bytes);
+    if setup.has_keyspace_events {
+        shard.set_keyspace_events("KEA".parse().expect("these letters are valid"));
+    }
+    shard.set_content_check_pause_ms(setup.content_check_ms);
+    shard.set_journal_bytes(setup.journal_bytes);
+    shard.set_evictable_keys_max(setup.evictable_keys_max);
 }
 
 impl Lane {

@@ -156,7 +156,7 @@ impl Env<'_, '_> {
             }
             match page {
                 Some(page) => {
-                    self.page_cache.insert(self.partition, id, page, patch.unwrap_or_default())
+                    self.page_cache.insert(self.partition, id, page, patch.unwrap_or_default());
                 }
                 None => self.page_cache.remove(self.partition, id),
             }

@@ -150,7 +150,9 @@ fn shared_votes_and_values_survive_compactions_and_restarts_with_any_number_of_s
             assert!(node.damage.is_none(), "{:?}", node.damage);
         }
         if step % 10 == 9 {
-            newest.values().for_each(|record| assert_holds(&mut node, record));
+            for record in newest.values() {
+                assert_holds(&mut node, record);
+            }
         }
     }
     assert!(compactions > 10, "{compactions}");

@@ -379,9 +379,9 @@ impl Submission {
     fn on_refusal(mut self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient, fault: Fault) {
         self.refusal = Some(fault);
         if self.open.is_empty() {
-            self.give_up(cx, client)
+            self.give_up(cx, client);
         } else {
-            self.wait_until(cx, client, None)
+            self.wait_until(cx, client, None);
         }
     }
 
