@@ -22,6 +22,7 @@ use crate::clients::family::ClientFamily;
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
+const LEFT_UNCONFIRMED: &str = "a counted subscriber left before its confirmation";
 const NOTIFIED: &str = "U3 a keyspace event is heard once";
 /// The channels of the keys that the publisher sets end with the number of a message.
 const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
@@ -129,6 +130,7 @@ impl PubSub {
             let received = self.receivers.get(message).map_or(0, BTreeSet::len);
             let abandoned = self.abandoned_us.iter().filter(|&&at| at >= sent_us).count();
             let missing = count.saturating_sub((received + abandoned) as u64);
+            io.env.books.excuses(LEFT_UNCONFIRMED, missing == 0 && (received as u64) < count);
             let may_arrive = missing <= self.subscribing.len() as u64;
             if !may_arrive {
                 let text =
