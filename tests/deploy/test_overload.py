@@ -74,6 +74,15 @@ class HealthyCluster(Case):
         for store, success in ((resp, "+OK"), (json, None), (http, 204)):
             self.assertEqual(Counter(together(60, store)), {success: 60}, store.__name__)
 
+    def test_small_commands_on_large_values_succeed_after_cheap_ones(self):
+        def send(each, name, prefix, *rest):
+            return flood([self.first], 4, each, lambda key: (name, prefix + key, *rest))
+
+        self.assertEqual(send(30, "SET", "grown:", LARGE), {"+OK": 120})
+        send(600, "INCR", "cheap:")
+        self.assertEqual(send(30, "APPEND", "grown:", "x"), {":1000001": 120})
+        self.assertEqual(send(30, "EXPIRE", "grown:", 9999), {":1": 120})
+
     def test_expensive_scripts_from_all_nodes_for_one_leader_succeed(self):
         script = "for i = 1, 2e4 do end return redis.call('SET', KEYS[1], 'v')"
         replies = flood(self.nodes, 12, 50, lambda key: ("EVAL", script, 1, "{one}" + key))

@@ -32,6 +32,8 @@ pub(super) enum Class {
     Write,
     /// What usually goes through a consensus log.
     Log,
+    /// Small commands that may read and store a whole value, whose size is not known here.
+    Rewrite,
     Script,
     Publish,
     /// Scans, counts and searches.
@@ -49,8 +51,15 @@ pub(super) enum Kind {
 pub(super) type Route = (Option<PartitionId>, Consistency);
 
 impl Class {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Read, Self::Write, Self::Log, Self::Script, Self::Publish, Self::Scan];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Read,
+        Self::Write,
+        Self::Log,
+        Self::Rewrite,
+        Self::Script,
+        Self::Publish,
+        Self::Scan,
+    ];
 }
 
 impl Kind {
@@ -115,7 +124,8 @@ fn classify(op: &Op) -> Option<(Class, Option<&Key>, usize)> {
     Some(match op {
         Op::Get { key } => (Class::Read, Some(key), 0),
         Op::Put { key, .. } => (Class::Write, Some(key), 0),
-        Op::Delete { key, .. } | Op::Expire { key, .. } => (Class::Log, Some(key), 0),
+        Op::Delete { key, .. } => (Class::Log, Some(key), 0),
+        Op::Expire { key, .. } => (Class::Rewrite, Some(key), 0),
         // Its keys may all lie in different partitions, and then share nothing.
         Op::Batch { items, .. } => {
             (Class::Write, items.first().map(|item| &item.key), items.len().saturating_sub(1))
@@ -138,6 +148,9 @@ fn classify_command(command: &Command) -> Option<(Class, Option<&Key>, usize)> {
         }
         Command::Transaction(it) => {
             Some((Class::Log, it.keys.first(), it.statements.len().max(it.keys.len()) / UNIT_PARTS))
+        }
+        Command::Append { key, .. } | Command::Expire { key, .. } => {
+            Some((Class::Rewrite, Some(key), 0))
         }
         Command::Broadcast(it) => {
             let is_publish = matches!(it.notices.first(), Some(Notice::Publish { .. }));

@@ -321,6 +321,13 @@ fn started_bytes_are_bounded_however_fast_the_replies_come() {
 }
 
 #[test]
+fn commands_that_may_rewrite_large_values_start_a_few_at_a_time() {
+    for command in ["APPEND k x", "EXPIRE k 9"] {
+        assert_eq!(fill(&mut Throttle::default(), 0, demand_of(command), Mono(0)).len(), 4);
+    }
+}
+
+#[test]
 fn congestion_holds_back_only_heavy_writers() {
     let mut throttle = Throttle::default();
     throttle.set_congested(true);
