@@ -112,6 +112,16 @@ class IdleNode(Case):
                 replies = client.pipeline([("GET", key) for key in keys])
                 self.assertTrue(replies == [values[key] for key in keys])
 
+    def test_lengths_of_large_values_need_no_memory_for_replies(self):
+        (node,) = self.cluster(1, "--memory-bytes", "256MiB", "--shards", 2)
+        lengths = range(999_992, 1_000_000)
+        with node.connect() as client:
+            client.pipeline([("SET", length, LARGE[:length]) for length in lengths])
+            for _ in range(4):
+                client.pipeline([("GET", f"none:{number}") for number in range(500)])
+                replies = client.pipeline([("STRLEN", length) for length in lengths] * 30)
+                self.assertEqual(replies, [*lengths] * 30)
+
 
 class Evicting(Case):
     def test_batches_wait_for_the_evictions_of_another_shard(self):

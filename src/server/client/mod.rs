@@ -329,6 +329,13 @@ impl Client {
         self.memory == Memory::Gone
     }
 
+    /// Whether the value in this reply needs no memory, because only its length is kept.
+    fn keeps_only_length(&self, number: u32, reply: &Reply) -> bool {
+        let index = usize::try_from(number.wrapping_sub(self.first_request)).unwrap_or(usize::MAX);
+        let request = self.requests.get(index).copied().flatten();
+        request.is_some_and(|(slot, _)| self.pipeline.keeps_only_length(slot, reply))
+    }
+
     /// Fails a request whose reply of `bytes` bytes did not fit in memory.
     pub(crate) fn on_out_of_memory(&mut self, number: u32, bytes: usize) {
         self.on_reply(number, out_of_memory());

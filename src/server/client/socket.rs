@@ -168,7 +168,11 @@ impl Shell {
             *reply,
             Reply::Written(_) | Reply::Unchanged { .. } | Reply::Evaluated { .. }
         );
-        if is_read && bytes > PRESSURE_READ_BYTES && self.is_full(more) {
+        if is_read
+            && bytes > PRESSURE_READ_BYTES
+            && self.is_full(more)
+            && !client.keeps_only_length(number, &reply)
+        {
             client.on_out_of_memory(number, bytes);
         } else {
             client.on_reply(number, reply);

@@ -5,6 +5,7 @@
 //! previous one has arrived.
 
 pub(super) mod flush;
+mod length;
 pub(super) mod pages;
 pub(super) mod sharing;
 pub(super) mod witness;
@@ -151,6 +152,8 @@ struct Many {
     is_snapshot: bool,
     /// The transaction that is to run on its reads.
     transaction: Option<Transaction>,
+    /// The length of the value that a STRLEN has read and dropped.
+    length: Option<usize>,
     /// The size of the ring, once that is known.
     partitions: u16,
 }
@@ -250,7 +253,10 @@ impl Call {
     /// Takes what is left to do of its transaction, if it has one that only reads.
     pub(super) fn take_evaluation(&mut self) -> Option<Evaluation> {
         match &mut self.work {
-            Work::Many(many) => many.transaction.take().map(Evaluation::Here),
+            Work::Many(many) => match many.length {
+                Some(length) => Some(Evaluation::Length(length)),
+                None => many.transaction.take().map(Evaluation::Here),
+            },
             Work::Pages(reads) => reads.evaluation.take(),
             Work::None | Work::One(_) | Work::Walk(_) | Work::Flush(_) => None,
         }
@@ -685,6 +691,10 @@ impl Replies {
         let is_page = matches!(evaluation, Evaluation::OnPage(_));
         let transaction = match evaluation {
             Evaluation::Here(transaction) | Evaluation::OnPage(transaction) => transaction,
+            Evaluation::Length(length) => {
+                let (hits, _) = self.hits_and_misses();
+                return Self::Evaluated(Box::new(Value::count(if hits == 0 { 0 } else { length })));
+            }
             Evaluation::Done(reply) => return Self::One(Box::new(reply)),
         };
         let fault = match self.reads().map(|reads| eval::run_on_reads(&transaction, &reads, now)) {
@@ -762,6 +772,7 @@ impl Many {
             bytes: 0,
             is_snapshot,
             transaction,
+            length: None,
             partitions: 1,
         }
     }
@@ -795,7 +806,8 @@ impl Many {
         Ok(Box::new(Self { sent: 1, ..Self::new(requests, vec![Some(*reply), None], 1) }))
     }
 
-    fn on_reply(&mut self, slot: u32, reply: Reply) -> usize {
+    fn on_reply(&mut self, slot: u32, mut reply: Reply) -> usize {
+        let freed_bytes = self.reduce_to_length(&mut reply);
         let place = usize::try_from(slot).ok().and_then(|slot| self.replies.get_mut(slot));
         let place = place.expect("a slot is one that was handed out");
         assert!(place.is_none(), "a request has one reply");
@@ -804,7 +816,7 @@ impl Many {
         let is_too_long = self.bytes > ANSWER_BYTES_MAX;
         *place = Some(if is_too_long { answer_too_long() } else { reply });
         self.missing = self.missing.checked_sub(1).expect("each missing reply comes once");
-        if is_too_long { bytes } else { 0 }
+        freed_bytes + if is_too_long { bytes } else { 0 }
     }
 
     /// Takes the one reply that has a read for each key, or a fault for all of them.

@@ -48,6 +48,8 @@ pub(in crate::wire) enum Evaluation {
     Here(Transaction),
     /// The same for SSCAN or HSCAN, whose read has one page and the next cursor.
     OnPage(Transaction),
+    /// It is a STRLEN with this result, unless the value has expired since.
+    Length(usize),
     /// The leader has run it.
     Done(Reply),
 }

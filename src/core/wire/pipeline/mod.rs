@@ -246,6 +246,12 @@ impl Pipeline {
         }
     }
 
+    /// Whether [`Pipeline::on_reply`] would keep only the length of the value in this reply.
+    pub fn keeps_only_length(&self, request: RequestSlot, reply: &Reply) -> bool {
+        let index = request.call.checked_sub(self.first).and_then(|it| usize::try_from(it).ok());
+        index.and_then(|it| self.calls.get(it)).is_some_and(|it| it.call.keeps_only_length(reply))
+    }
+
     /// Makes a request the last attempt of its blocking command, so that nothing more is popped for
     /// its client. Returns whether it belongs to a command that was waiting.
     pub fn stop_waiting(&mut self, request: RequestSlot, with_error: bool) -> bool {
