@@ -457,6 +457,7 @@ impl Features {
         }
         self.hints.on_view_change(cx.now.mono);
         self.content_check.on_view(cx);
+        cx.partitions.expiring.resume();
         self.consensus.on_view(cx);
         self.reads.review(cx);
         sentinel::on_view(cx, &mut self.redis, &self.consensus);

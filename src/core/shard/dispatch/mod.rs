@@ -301,6 +301,7 @@ impl Shard {
     /// Takes what the control plane knows about this node's clock.
     pub(crate) fn set_clock_check(&mut self, check: ClockCheck) {
         self.shared.clocks.check = check;
+        self.shared.partitions.expiring.resume();
     }
 
     /// Takes what the control plane has read of the other members' clocks (`replica/clocks.rs`).

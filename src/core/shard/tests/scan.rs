@@ -11,9 +11,11 @@ use crate::api::{
     Consistency, Expiry, Fault, Holding, Op, Page, Read, Replica, Reply, Request, Scan, Variation,
     WriteContext,
 };
+use crate::cluster::{RollbackStatus, View};
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{EXPIRED_KEPT_MS, PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
-use crate::time::Mono;
+use crate::shard::protocol::Input;
+use crate::time::{ClockCheck, Mono};
 
 fn scan(cursor: Token, limit: u32) -> Scan {
     let (prefix, pattern) = (Bytes::new(), Bytes::new());
@@ -121,6 +123,30 @@ fn a_key_stays_uncounted_while_its_expired_siblings_are_purged_one_by_one() {
     assert_eq!(world.table(0, &key).holds(&key).entries.len(), 2);
     for _ in 0..40 {
         world.run_until(world.now.mono.plus_ms(100));
+        assert_eq!(world.call(0, Request::new(Op::Count { bucket: BucketId(0) })), Reply::Count(0));
+    }
+}
+
+#[test]
+fn an_expired_key_leaves_the_count_as_soon_as_the_node_has_started() {
+    for awaits_clocks in [false, true] {
+        let (mut world, key) = (World::new(1, 1, 1, 1, 1, faults(100)), Key::plain("key"));
+        let (value, context) = (Bytes::from_static(b"value"), WriteContext::Known);
+        let write = Op::Put { key, value, context, expiry: Expiry::After(1_000) };
+        assert!(world.call(0, Request::new(write)).has_written());
+        if awaits_clocks {
+            world.nodes[0].units[0].shard.set_clock_check(ClockCheck::Pending);
+        } else {
+            let starting = View { recall: RollbackStatus::Asking, ..world.view(0) };
+            world.step(0, 0, Input::View(starting.into()));
+        }
+        world.run_until(world.now.mono.plus_ms(1_200));
+        if awaits_clocks {
+            world.nodes[0].units[0].shard.set_clock_check(ClockCheck::Unjudged);
+        } else {
+            world.publish();
+        }
+        world.run_until(world.now.mono.plus_ms(50));
         assert_eq!(world.call(0, Request::new(Op::Count { bucket: BucketId(0) })), Reply::Count(0));
     }
 }

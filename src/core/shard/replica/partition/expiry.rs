@@ -21,9 +21,11 @@ pub(crate) struct ExpirySchedule {
     /// When to examine each token, in milliseconds since the Unix epoch.
     due: Schedule,
     /// When to next check the wall clock; `None` means as soon as anything is scheduled.
-    pub(crate) next_check: Option<Mono>,
+    next_check: Option<Mono>,
     /// The time of the earliest token at the last check, and when to check for an earlier one.
-    pub(crate) planned: (u64, Mono),
+    planned: (u64, Mono),
+    /// Whether the last check found the node unable to examine any token.
+    is_paused: bool,
     /// Tokens that are due after this time wait for their expiry, and not yet for their purge.
     last_purge_ms: u64,
     /// The latest time at which a token was postponed.
@@ -127,8 +129,21 @@ impl ExpirySchedule {
         self.due.earliest().map(|at_ms| if at_ms < planned_ms { next.min(recheck) } else { next })
     }
 
+    /// Leaves all tokens due, and checks again at `until` or after [`Self::resume`].
+    pub(crate) fn pause(&mut self, until: Mono) {
+        (self.planned.0, self.next_check, self.is_paused) = (0, Some(until), true);
+    }
+
+    /// Ends a pause, because its reason may be gone.
+    pub(crate) fn resume(&mut self) {
+        if self.is_paused {
+            self.next_check = None;
+        }
+    }
+
     /// Schedules the next check. The interval is capped, because the wall clock may jump.
     pub(crate) fn plan_next_check(&mut self, now: Now) {
+        self.is_paused = false;
         self.planned = (self.due.earliest().unwrap_or(0), now.mono.plus_ms(RECHECK_MS));
         self.next_check = self.due.earliest().map(|at_ms| {
             let left_ms = at_ms.saturating_sub(now.unix_ms);

@@ -23,8 +23,8 @@ use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::partition::expiry::has_only_expired;
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
 
-/// Pause between checks while the clock is not trusted.
-const CLOCK_PAUSE_MS: u64 = 500;
+/// Pause between checks while the node starts or its clock is not trusted.
+const PAUSE_MS: u64 = 500;
 
 /// Purges one slice of the tokens that are due.
 pub(crate) fn on_timer(cx: &mut Context<'_>) {
@@ -32,9 +32,10 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
         return;
     }
     cx.partitions.expiring.follow_clock(cx.now.unix_ms);
-    if !cx.clocks.check.allows_purge(cx.now) {
-        cx.partitions.expiring.planned.0 = 0;
-        cx.partitions.expiring.next_check = Some(cx.now.mono.plus_ms(CLOCK_PAUSE_MS));
+    // Tokens that were postponed one by one would still be counted after the start.
+    let is_starting = cx.is(Condition::Starting) || cx.view.layout().is_none();
+    if is_starting || !cx.clocks.check.allows_purge(cx.now) {
+        cx.partitions.expiring.pause(cx.now.mono.plus_ms(PAUSE_MS));
         return;
     }
     for _ in 0..EXPIRED_RECORDS_MAX {
