@@ -219,13 +219,24 @@ impl<A> Collector<A> {
 
     /// The same, followed by the members of a quorum that could not even be called.
     pub(crate) fn problems_of(&self, view: &ShardView, quorum: Quorum<'_>) -> Vec<String> {
+        self.problems(view).into_iter().chain(self.problems_of_uncalled(view, quorum)).collect()
+    }
+
+    fn problems_of_uncalled(&self, view: &ShardView, quorum: Quorum<'_>) -> Vec<String> {
         let down = quorum.members().filter(|&it| !view.reaches(it) && self.index_of(it).is_none());
-        self.problems(view).into_iter().chain(down.map(|node| view.unreachable(node))).collect()
+        down.map(|node| view.unreachable(node)).collect()
     }
 
     /// The fault of a request that changes nothing and has missed its quorum.
     pub(crate) fn unavailable(&self, view: &ShardView, quorum: Quorum<'_>) -> Fault {
         unavailable(quorum.size(), self.answers().count(), &self.problems_of(view, quorum))
+    }
+
+    /// The same if the waiting calls could not complete the quorum, so they are not to blame.
+    pub(crate) fn too_few_left(&self, view: &ShardView, quorum: Quorum<'_>) -> Fault {
+        let failed = self.iter().filter(|it| !it.is_waiting()).filter_map(|it| it.problem(view));
+        let problems: Vec<String> = failed.chain(self.problems_of_uncalled(view, quorum)).collect();
+        unavailable(quorum.size(), self.answers().count(), &problems)
     }
 }
 

@@ -291,6 +291,19 @@ fn keys_that_are_there_throughout_appear_once_while_others_come_and_go() {
 }
 
 #[test]
+fn a_count_or_scan_without_a_quorum_names_only_the_failed_nodes() {
+    let mut world = World::new(8, 3, 2, 3, 16, faults(0));
+    world.crash(1);
+    world.crash(2);
+    world.publish();
+    for op in [Op::Count { bucket: BucketId(0) }, Op::Scan(scan(Token(0), 10))] {
+        let reply = world.call(0, Request::new(op));
+        let Reply::Fault(Fault::Unavailable { detail, .. }) = &reply else { panic!("{reply:?}") };
+        assert_eq!(["n1", "n2", "n3"].map(|it| detail.contains(it)), [false, true, true]);
+    }
+}
+
+#[test]
 fn a_scan_goes_on_without_a_replica_and_says_when_too_few_are_left() {
     let mut world = World::new(8, 3, 2, 3, 16, faults(0));
     let held = fill(&mut world, 60);

@@ -217,7 +217,7 @@ impl CountOp {
             while self.open.get(&partition).is_some_and(|query| query.needs_more(cx.view)) {
                 if !self.ask_one(cx, partition) {
                     let query = &self.open[&partition];
-                    let fault = query.replicas.unavailable(cx.view, query.quorum(cx.view));
+                    let fault = query.replicas.too_few_left(cx.view, query.quorum(cx.view));
                     return cx.abort(self.origin, fault);
                 }
             }

@@ -273,7 +273,7 @@ impl ScanOp {
                 if !query.needs_more(cx.view) {
                     return Some(self);
                 }
-                let fault = query.replicas.unavailable(cx.view, query.quorum(cx.view));
+                let fault = query.replicas.too_few_left(cx.view, query.quorum(cx.view));
                 return self.finish(cx, Some(fault));
             }
             if self.take(cx.view) {
