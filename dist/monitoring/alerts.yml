@@ -106,7 +106,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} does not respond."
-          description: "Check the disk. Writes at this node time out meanwhile."
+          description: "Check the disk. Writes at this node may time out meanwhile."
 
       - alert: PeerageShardStuck
         expr: peerage_shard_stuck == 1

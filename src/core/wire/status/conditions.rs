@@ -51,7 +51,7 @@ impl Condition {
         let (cause, effect) = match self {
             Self::DiskFull => ("the disk is full", "new values are refused"),
             Self::OutOfMemory => ("the memory budget is used up", "new values are refused"),
-            Self::DiskStalled => ("the disk does not respond", "writes time out"),
+            Self::DiskStalled => ("the disk does not respond", "writes may time out"),
             Self::ShardStuck => ("a shard is stuck", "requests get no answer"),
             Self::DiskSlow => ("the disk is slow", "writes are delayed"),
             Self::ClockWrong => ("the clock is wrong", "keys expire at the wrong time"),

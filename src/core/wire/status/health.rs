@@ -268,6 +268,12 @@ mod tests {
     }
 
     #[test]
+    fn one_stalled_disk_is_not_said_to_fail_every_write() {
+        let summary = judge(&[(1, Condition::DiskStalled)], None).summary;
+        assert!(summary.contains("on node n1, so writes may time out there"), "{summary}");
+    }
+
+    #[test]
     fn a_rebuild_and_a_hung_disk_together_stop_the_partition_that_they_share() {
         let ring = Status { not_serving: [(PartitionId(1), node(2))].into(), ..Status::default() };
         assert!(judge(&[(2, Condition::DiskStalled)], Some(&ring)).is_ready());
