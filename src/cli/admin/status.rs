@@ -236,10 +236,16 @@ fn member_row(member: &Answer) -> [Cell; 14] {
 /// The header of `status` in primary-secondary mode.
 fn describe_primary(answer: &Answer, ring: &RingState) -> String {
     let words = |name: &str| answer.text(name).unwrap_or_default();
-    let primary = answer.text("primary").map_or_else(
-        || String::from("there is no primary; an election needs a majority"),
-        |name| format!("{name} is the primary"),
-    );
+    // Only the holders of the data get heartbeats from the primary.
+    let members = objects(answer.list("members")).unwrap_or_default();
+    let unknown = if members.iter().any(|it| it.claim("me") && it.number("partitions") == Some(0)) {
+        "this node has no replica and does not know the primary; ask a node that has one"
+    } else {
+        "there is no primary; an election needs a majority"
+    };
+    let primary = answer
+        .text("primary")
+        .map_or_else(|| String::from(unknown), |name| format!("{name} is the primary"));
     let term = answer.number("term").unwrap_or_default();
     let (node, cluster) = (words("node"), words("cluster"));
     let (epoch, copies) = (answer.number("epoch").unwrap_or_default(), ring.copies());
@@ -566,6 +572,17 @@ mod tests {
                 "lag of site us: 52 writes, 9 s (unreachable)"
             ]
         );
+    }
+
+    #[test]
+    fn only_a_member_with_a_replica_says_that_there_is_no_primary() {
+        let head = |json: &str| {
+            let status = answer(json);
+            describe_primary(&status, &RingState::of(&status).unwrap())
+        };
+        assert!(head(STATUS).contains("there is no primary"));
+        let without_replica = STATUS.replace(r#"1024,"me":true"#, r#"0,"me":true"#);
+        assert!(head(&without_replica).contains("does not know the primary"));
     }
 
     #[test]
