@@ -176,9 +176,9 @@ fn files_of_another_node_and_of_another_format_are_refused_by_name() {
     assert_eq!(refused.fatal, Some(WalError::OtherNode { file: FileName::Segment(1) }));
 
     for (file, head) in [(FileName::Manifest, None), (FileName::Segment(1), Some(60))] {
-        let newer = WalError::NewerFormat { file, found: 5, known: 4 };
+        let newer = WalError::NewerFormat { file, found: 6, known: 5 };
         let older = WalError::OlderFormat { file, found: 1, known: 2 };
-        for (format, expected) in [(5, newer), (1, older)] {
+        for (format, expected) in [(6, newer), (1, older)] {
             let mut other = disk.clone();
             other.damage(file, |bytes| {
                 bytes[8] = format;
