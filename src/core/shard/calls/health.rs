@@ -19,6 +19,9 @@ use crate::shard::replica::{Condition, Duty};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
+/// A disk is stalled if it finishes no read for so many milliseconds.
+const READ_STALL_MS: u64 = 2_000;
+
 #[derive(Debug, Default)]
 pub(crate) struct NodeHealth {
     /// A recent put, and when it was first seen waiting for the disk.
@@ -84,8 +87,9 @@ impl Context<'_> {
         }
     }
 
-    /// Starts to time the newest put, unless an earlier one is still being timed.
+    /// Starts to time the reads and the newest put, unless earlier ones are still being timed.
     pub(crate) fn time_disk(&mut self) {
+        self.queues.parked.time_reads(self.now.mono);
         if self.health.probe.0 <= self.loopback.durable() {
             // A stall lasts until its backlog is written, or new writes would be refused for that.
             let lasts =
@@ -107,6 +111,12 @@ impl Context<'_> {
         let (put, since) = self.health.probe;
         (put > self.loopback.durable() && self.now.mono.ms_since(since) >= LOG_DISK_STALL_MS)
             .then_some(since)
+    }
+
+    /// Since when the disk has finished none of the reads that wait for it, if that is too long.
+    pub(crate) fn reads_stalled_since(&self) -> Option<Mono> {
+        let since = self.queues.parked.reading_since()?;
+        (self.now.mono.ms_since(since) >= READ_STALL_MS).then_some(since)
     }
 
     /// Whether to refuse a write because more than `limit` bytes are not durable. It has had its

@@ -115,6 +115,10 @@ pub(crate) struct Parked {
     queues: BTreeMap<Token, TokenQueue>,
     deadlines: BTreeSet<(Mono, Token, u64)>,
     next: u64,
+    /// How many tokens have a disk read in progress.
+    reads: usize,
+    /// Since when reads have been in progress and none has finished.
+    reading_since: Option<Mono>,
 }
 
 /// The wait queue of one token.
@@ -151,7 +155,18 @@ impl Parked {
 
     /// Blocks a token until its record has been read from disk.
     pub(super) fn await_record(&mut self, token: Token) {
-        self.queues.entry(token).or_default().cold = true;
+        let queue = self.queues.entry(token).or_default();
+        self.reads += usize::from(!queue.cold);
+        queue.cold = true;
+    }
+
+    /// Starts to time the reads in progress, unless they are being timed.
+    pub(super) fn time_reads(&mut self, now: Mono) {
+        self.reading_since = (self.reads > 0).then(|| self.reading_since.unwrap_or(now));
+    }
+
+    pub(super) fn reading_since(&self) -> Option<Mono> {
+        self.reading_since
     }
 
     /// Locks a token until [`Parked::release`].
@@ -180,7 +195,9 @@ impl Parked {
 
     /// Records that the disk read finished. Returns whether the token's inputs can now run.
     pub(crate) fn fetched(&mut self, token: Token) -> bool {
+        self.reading_since = None;
         self.queues.get_mut(&token).is_some_and(|queue| {
+            self.reads -= usize::from(queue.cold);
             queue.cold = false;
             !queue.held
         })
@@ -196,7 +213,8 @@ impl Parked {
 
     /// Removes and returns all inputs waiting for a token, and unblocks it.
     pub(crate) fn take(&mut self, token: Token) -> VecDeque<(u64, Mono, Waiting)> {
-        let inputs = self.queues.remove(&token).unwrap_or_default().inputs;
+        let TokenQueue { inputs, cold, .. } = self.queues.remove(&token).unwrap_or_default();
+        self.reads -= usize::from(cold);
         for &(number, deadline, _) in &inputs {
             self.deadlines.remove(&(deadline, token, number));
         }

@@ -14,13 +14,16 @@ pub(super) enum Unfit {
     Stopping,
     /// Its disk or its memory is full.
     Full,
-    /// A put of this time is still not durable.
+    /// A put of this time is still not durable, or no read has finished since.
     Stalled(Mono),
 }
 
 impl Env<'_, '_> {
     pub(super) fn unfit(&self) -> Option<Unfit> {
-        let condition = self.cx.reason_to_avoid(Duty::LeadLog)?;
+        let Some(condition) = self.cx.reason_to_avoid(Duty::LeadLog) else {
+            // A round that waits for a read has made no put that could stall.
+            return self.cx.reads_stalled_since().map(Unfit::Stalled);
+        };
         if condition == Condition::Stalled {
             return self.cx.stalled_since().map(Unfit::Stalled);
         }
