@@ -600,7 +600,11 @@ mod tests {
         let record = Record::without_event(Key::plain("key"), PartitionId(0), object);
         let has_batch = |worker: &mut Worker, ms| {
             let mut turn = Turn::default();
-            worker.turn(Now { mono: Mono(ms), unix_ms: ms }, &mut VecDeque::new(), &mut turn);
+            worker.turn(
+                Now { mono: Mono(0).plus_ms(ms), unix_ms: ms },
+                &mut VecDeque::new(),
+                &mut turn,
+            );
             turn.batch.is_some()
         };
         let delay = |worker: &mut Worker| {
@@ -615,7 +619,7 @@ mod tests {
         worker.output.replies.push((Seq(3), Ticket(1), Box::new(Reply::Count(7))));
         assert!(has_batch(&mut worker, 0));
         delay(&mut worker);
-        assert!(worker.deadline().is_some_and(|at| at <= Mono(BATCH_DELAY_MS)));
+        assert!(worker.deadline().is_some_and(|at| at <= Mono(0).plus_ms(BATCH_DELAY_MS)));
         assert!(!has_batch(&mut worker, BATCH_DELAY_MS - 1));
         assert!(has_batch(&mut worker, BATCH_DELAY_MS));
     }
