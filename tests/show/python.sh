@@ -96,7 +96,8 @@ for left in one.keys():
 one.set("cart", "milk", context=NOTHING_SEEN)
 seen = other.siblings("cart")
 assert seen.values == ("milk",)
-first = one.put("cart", "milk, bread", context=seen.context)
+# A write counts the siblings at the replica that leads it, so every replica must have the first.
+first = one.using(level="all").put("cart", "milk, bread", context=seen.context)
 second = other.put("cart", "milk, eggs", context=seen.context)
 assert (first.siblings, second.siblings) == (1, 2), (first, second)
 both = one.siblings("cart")
