@@ -3,11 +3,13 @@
 # profile-guided optimisation: an instrumented build counts branches under load, and a second build
 # uses the counts. This is several times slower than `cargo build --release`; benches/figures.sh
 # can measure the gain. Needs python3 and `rustup component add llvm-tools`.
+# LLVM_PROFDATA names another llvm-profdata, which must have the LLVM version of rustc.
+# If redis-benchmark is installed, the load includes counters and collections.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 host=$(rustc --print host-tuple)
-profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
+profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
 if [ ! -x "$profdata" ]; then
     echo "nothing was built: llvm-profdata is missing; \`rustup component add llvm-tools\`" >&2
     exit 1
@@ -35,6 +37,10 @@ train() { # NODES DURABILITY KEYS
     start_ring "$1" --durability "$2" --segment-bytes $((16 << 20))
     load --sizes "$3"
     load --sizes "$3" --pipeline 16 --operations get,set
+    if command -v redis-benchmark >/dev/null; then
+        redis-benchmark -p "${ports[0]}" -q -n 10000 -r 10000 -t incr,hset,lpush,rpop,sadd,zadd \
+            >"$work/load" 2>&1 || fail "$(cat "$work/load")"
+    fi
     # Only a process that ends in order writes its counts.
     kill "${pids[@]}"
     for pid in "${pids[@]}"; do wait "$pid"; done
