@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
 use crate::api::{Consistency, Op, Reply, Request, Scan, Variation, WriteContext};
-use crate::causality::Entry;
+use crate::causality::{Entry, Overwrite};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::redis::Evaluated;
 
@@ -107,4 +107,24 @@ fn a_read_without_values_repairs_a_corrupt_record_with_its_value() {
     assert_eq!(outline(&mut world, 0, &key, Consistency::All).len(), 1);
     assert!(!world.table(0, &key).is_corrupt(&key));
     assert_eq!(world.table(0, &key).holds(&key).entries[0].payload, "value");
+}
+
+#[test]
+fn a_listing_has_a_key_whose_value_outlives_a_copy_of_itself() {
+    for (payload, listed) in [("value", 1), ("other", 0)] {
+        let (mut world, key) = sparse_world(5);
+        let mut object = world.table(0, &key).holds(&key);
+        object.entries[0].rid = 0;
+        let mut expired = object.entries[0].clone();
+        expired.rid = expired.fingerprint();
+        expired.dot.seq += 1;
+        (expired.expiry_ms, expired.payload) = (1, payload.into());
+        expired.mark_as(Overwrite::AllValues);
+        object.entries.push(expired);
+        for node in 0..3 {
+            world.table(node, &key).replace(&key, object.clone());
+        }
+        let reply = world.call(0, Request::new(listing()));
+        assert!(matches!(&reply, Reply::Page(page) if page.items.len() == listed), "{reply:?}");
+    }
 }

@@ -324,11 +324,15 @@ pub(crate) fn read_local(
     Local::Answer(answer, depends_on)
 }
 
-/// Whether the type and the expiry that a read shows are the same without the payloads. Which
-/// sibling outlasts an expired one depends on whether their values are equal.
+/// Whether the type and the expiry that a read shows are the same without the payloads.
 fn outline_suffices(object: &Object) -> bool {
-    !object.has_parts()
-        && object.entries.windows(2).all(|pair| pair[0].expiry_ms == pair[1].expiry_ms)
+    !object.has_parts() && !expiry_needs_values(object)
+}
+
+/// Which sibling outlasts an expired one depends on whether their values are equal.
+fn expiry_needs_values(object: &Object) -> bool {
+    object.entries.windows(2).any(|pair| pair[0].expiry_ms != pair[1].expiry_ms)
+        && !object.has_parts()
 }
 
 /// Whether these items may be merged here now.

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::expiry_needs_values;
 use crate::api::Scan;
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
@@ -337,11 +338,7 @@ impl Pages {
                 index += 1;
                 continue;
             }
-            let (read, depends_on) = if page.filter.lists_names() {
-                cx.table.read_outline(entry)
-            } else {
-                cx.table.read(entry)
-            };
+            let (read, depends_on) = page.filter.read(cx.table, entry);
             page.depends_on = page.depends_on.max(depends_on);
             let state = match read {
                 Some((_, Lookup::Cold)) => {
@@ -464,7 +461,22 @@ impl Filter {
             && (self.of == PageOf::Bucket || !object.has_parts() && object.visible().len() > 1)
     }
 
-    /// Whether the page is for a scan that needs no values.
+    /// Reads a record, and its large values only if the page needs them.
+    fn read(&self, table: &mut dyn Table, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
+        if self.lists_names() {
+            let outline = table.read_outline(entry);
+            if !matches!(&outline.0, Some((_, Lookup::Found(it))) if self.needs_values(it)) {
+                return outline;
+            }
+        }
+        table.read(entry)
+    }
+
+    fn needs_values(&self, object: &Object) -> bool {
+        self.scan.values || self.lists_names() && expiry_needs_values(object)
+    }
+
+    /// Whether the page is for a scan that shows no values.
     fn lists_names(&self) -> bool {
         self.of == PageOf::Bucket && !self.scan.values
     }
@@ -484,7 +496,7 @@ impl Filter {
         }
         if self.digests {
             object.entries.iter_mut().for_each(replace_value_by_digest);
-        } else if !self.scan.values {
+        } else if !self.needs_values(&object) {
             object.entries.iter_mut().for_each(|it| it.shorten(has_rounds && !self.compares()));
         }
         object

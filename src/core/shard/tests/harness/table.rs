@@ -213,6 +213,11 @@ impl MemoryTable {
         self.objects.get_mut(key).expect("it holds the key").0.entries[0].payload = value.into();
     }
 
+    /// Silently replaces the object of a key.
+    pub(crate) fn replace(&mut self, key: &Key, object: Object) {
+        self.objects.get_mut(key).expect("it holds the key").0 = object;
+    }
+
     /// Silently loses a key, as if it had never been put.
     pub(crate) fn lose(&mut self, key: &Key) {
         self.objects.remove(key).expect("it holds the key");
