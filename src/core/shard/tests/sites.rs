@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::harness::world::{Faults, World, delete, expire, get, node_id, put};
 use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request, RequestId,
-    WriteContext,
+    Attempt, BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request,
+    RequestId, WriteContext,
 };
 use crate::causality::{PartitionClock, SessionToken};
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
+use crate::limits::REQUEST_MEMORY_MS;
 use crate::shard::view::ShardView;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -244,4 +245,28 @@ fn a_delete_that_the_log_has_applied_does_not_report_an_absent_key_after_a_failo
     assert!(matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. })), "{reply:?}");
     let reply = world.call(via, local(delete(&key)));
     assert!(matches!(&reply, Reply::Written(it) if !it.existed), "{reply:?}");
+}
+
+#[test]
+fn a_delete_at_local_whose_result_the_log_may_have_dropped_removes_only_older_values() {
+    let (mut world, old, new) = (world(2, 3, 1), Key::plain("old"), Key::plain("new"));
+    assert!(world.call(0, increment(&old)).has_written());
+    world.run_until(world.now.mono.plus_ms(100));
+    let begun_ms = world.now.unix_ms;
+    let retry = |number, request: Request| {
+        let request_id = Some(RequestId::of_time(begun_ms, number));
+        Request { request_id, attempt: Attempt::Again, ..request }
+    };
+    assert!(world.call(0, retry(1, increment(&new))).has_written());
+    assert!(world.call(0, increment(&new)).has_written());
+    world.run_until(world.now.mono.plus_ms(REQUEST_MEMORY_MS));
+    assert!(world.call(0, increment(&new)).has_written());
+
+    let reply = world.call(0, local(retry(2, delete(&new))));
+    assert!(matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. })), "{reply:?}");
+    let reply = world.call(0, local(retry(3, delete(&old))));
+    assert!(matches!(&reply, Reply::Written(it) if it.existed), "{reply:?}");
+    world.run_until(world.now.mono.plus_ms(100));
+    assert_eq!(holders(&mut world, &old, "1").len(), 0);
+    assert_eq!(holders(&mut world, &new, "3").len(), 6);
 }

@@ -103,7 +103,7 @@ pub(super) fn finish(
             cx.answer(origin, Seq(0), reply);
         }
         Continuation::Resume(plain) => run_plain(plain, cx),
-        Continuation::AnswerOrDelete(delete) => cx.answer(delete.routing.origin, Seq(0), reply),
+        Continuation::AnswerOrDelete(delete) => local_delete::on_reply(*delete, cx, reply),
         Continuation::AnswerOrFallBack(plain) => {
             cx.answer(Origin::Client(plain.ticket), Seq(0), reply);
         }

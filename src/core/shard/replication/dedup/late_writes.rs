@@ -110,7 +110,7 @@ pub(crate) fn may_be_done(cx: &Context<'_>, request: &Request, place: &KeyPlacem
 }
 
 /// When a write's request id was made, in Unix milliseconds, if the id tells.
-fn created_ms(request: &Request) -> Option<u64> {
+pub(crate) fn created_ms(request: &Request) -> Option<u64> {
     let id = tracked_id(request)?;
     id.unix_ms().or_else(|| id.unix_ms_of_node())
 }

@@ -6,15 +6,18 @@
 //! writes.
 
 use super::pre_read::{self, Asked};
-use crate::api::{Attempt, Request};
+use crate::api::{Attempt, Fault, Reply, Request};
 use crate::causality::{Object, fill_from_siblings};
 use crate::marks::sometimes;
 use crate::shard::calls::log_requests::LocalDelete;
 use crate::shard::calls::{Context, log_requests};
-use crate::shard::protocol::remaining_ms_floor;
+use crate::shard::protocol::{Seq, remaining_ms_floor};
 use crate::shard::replica::Seen;
-use crate::shard::replication::dedup::late_writes::{delayed_since, may_be_done};
+use crate::shard::replication::dedup::late_writes::{
+    LATE_MS, created_ms, delayed_since, may_be_done,
+};
 use crate::shard::view::{Path, Routing, plan_at_leader};
+use crate::time::Now;
 
 /// The most time that is kept for the plain path, in milliseconds.
 const FALLBACK_MS: u32 = 700;
@@ -54,6 +57,27 @@ pub(super) fn seen(found: &Object, unix_ms: u64) -> Seen {
     } else {
         Seen::Upto(found.dots().collect())
     }
+}
+
+/// Passes on the reply of the log. A log that may have dropped the result of an earlier attempt
+/// does not run the delete, so the site does, unless that could remove a later write.
+pub(crate) fn on_reply(delete: LocalDelete, cx: &mut Context<'_>, reply: Reply) {
+    let is_unknown = matches!(reply, Reply::Fault(Fault::OutcomeUnknown { .. }));
+    if is_unknown && !may_have_found_later_write(&delete, cx.now) {
+        fall_back(delete, cx);
+    } else {
+        cx.answer(delete.routing.origin, Seq(0), reply);
+    }
+}
+
+/// Whether it arrived late enough to be a retry, and found a value that is newer than its id.
+fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
+    let left_ms = remaining_ms_floor(now.mono, delete.deadline);
+    let waited_ms = delete.request.left_ms.saturating_sub(left_ms);
+    created_ms(&delete.request).is_none_or(|begun_ms| {
+        now.unix_ms.saturating_sub(begun_ms) > u64::from(waited_ms + LATE_MS)
+            && delete.found.entries.iter().any(|entry| begun_ms <= entry.hlc.unix_ms())
+    })
 }
 
 /// Deletes what it had found, on the plain path.
