@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peerage_core::causality::Dot;
+use peerage_core::causality::{Dot, Entry};
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 
@@ -15,16 +15,18 @@ use crate::clients::SCENARIO;
 use crate::scenario::Expectation;
 use crate::world::{Host, Place, World};
 
+const EQUAL: &str = "C1 replicas that were read are equal";
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
 /// Time limit for values to expire and be purged.
 const STEADY_US: u64 = 600_000_000;
 /// The longest wait for a value that one replica has purged early, in milliseconds.
 const EARLY_MS: u64 = 3_600_000;
-/// Time limit for a replica to purge the metadata of an absent key after another has.
+/// Time limit for a replica to purge or correct metadata after another has.
 const METADATA_US: u64 = 30_000_000;
 /// The tags of that metadata: an expiry, a reset, a cut and a tally.
-const METADATA_TAGS: [u8; 4] = [68, 69, 74, 75];
+const METADATA_TAGS: [u8; 4] = [68, 69, 74, TALLY_TAG];
+const TALLY_TAG: u8 = 75;
 /// Polling interval for comparing the disks.
 const POLL_US: u64 = 1_000_000;
 
@@ -128,21 +130,46 @@ fn differences_until(world: &mut World, end_us: u64) -> Vec<(Key, String)> {
 
 /// Compares the disks of each key's replica set.
 pub(crate) fn check_converged(world: &mut World) {
-    const EQUAL: &str = "C1 replicas that were read are equal";
-    let (mut purging, others): (Vec<_>, _) =
+    let (purging, others): (Vec<_>, Vec<_>) =
         differences(world, true).into_iter().partition(|(key, _)| has_only_metadata(world, key));
+    let (swept, others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|(key, _)| agree_but_for_tallies(copies(world, key)));
     report_all(world, EQUAL, others);
     // Each replica purges metadata at its own time, so the comparison may fall between two purges.
+    await_equality(world, "replicas were purging an absent key", purging);
+    // A sweep may correct a tally after the last read, and only anti-entropy spreads that write.
+    await_equality(world, "a corrected tally was still spreading", swept);
+}
+
+/// Gives background work the time to remove these differences, and reports those that stay.
+fn await_equality(world: &mut World, excuse: &'static str, mut awaited: Vec<(Key, String)>) {
     let end_us = world.env.now_us + METADATA_US;
-    while world.env.books.excuses("replicas were purging an absent key", !purging.is_empty())
-        && world.env.now_us < end_us
-    {
+    while world.env.books.excuses(excuse, !awaited.is_empty()) && world.env.now_us < end_us {
         world.run_until(world.env.now_us + POLL_US);
         let mut left = differences(world, true);
-        left.retain(|(key, _)| purging.iter().any(|(awaited, _)| awaited == key));
-        purging = left;
+        left.retain(|(key, _)| awaited.iter().any(|(other, _)| other == key));
+        awaited = left;
     }
-    report_all(world, EQUAL, purging);
+    report_all(world, EQUAL, awaited);
+}
+
+/// The entries of a key on the disk of each of its replicas.
+fn copies(world: &World, key: &Key) -> Vec<Vec<Entry>> {
+    let World { hosts, truth, .. } = world;
+    let Some(layout) = hosts[0].layout() else { return Vec::new() };
+    let replicas = layout.replica_set(truth.partition(key)).iter();
+    replicas
+        .filter_map(|node| hosts.places.get(node))
+        .map(|&place| truth.ledger.newest(place).remove(key))
+        .map(|record| record.map_or_else(Vec::new, |it| it.object.entries.clone()))
+        .collect()
+}
+
+fn agree_but_for_tallies(mut copies: Vec<Vec<Entry>>) -> bool {
+    for entries in &mut copies {
+        entries.retain(|entry| entry.tag != TALLY_TAG);
+    }
+    copies.windows(2).all(|pair| pair[0] == pair[1])
 }
 
 /// Whether no disk holds anything of a key but the metadata of a convergent value.
@@ -198,4 +225,23 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use peerage_core::time::Hlc;
+
+    use super::*;
+
+    #[test]
+    fn of_a_live_collection_only_the_tallies_may_differ_for_a_while() {
+        let entry = |tag, seq| {
+            let dot = Dot { seq, ..Dot::default() };
+            Entry { tag, ..Entry::register(dot, Hlc(1), Bytes::new()) }
+        };
+        let copy = |expiry, tally| vec![entry(METADATA_TAGS[0], expiry), entry(TALLY_TAG, tally)];
+        assert!(agree_but_for_tallies(vec![copy(1, 3), copy(1, 4)]));
+        assert!(!agree_but_for_tallies(vec![copy(1, 3), copy(2, 4)]));
+        assert!(!agree_but_for_tallies(vec![copy(1, 3), Vec::new()]));
+    }
 }
