@@ -302,6 +302,15 @@ impl<A> Collector<A> {
         })
     }
 
+    /// Whether an overdue write may turn to the next replica. After half its time it always may.
+    pub(crate) fn may_fail_over(&self, cx: &mut Context<'_>) -> bool {
+        let now = cx.now.mono;
+        let can_wait = self.last().is_some_and(|call| {
+            call.is_waiting() && now.ms_since(call.sent) < self.deadline.ms_since(now)
+        });
+        !can_wait || !self.has_candidates() || cx.latency.pace.spend_failover(now)
+    }
+
     /// Postpones a timer that has run out.
     pub(crate) fn postpone(&mut self, cx: &Context<'_>) {
         self.overdue_at = cx.recheck_at();

@@ -9,6 +9,8 @@
 //! 3. A shard whose own timers run late excuses all nodes, because their answers may be unread.
 //!    So does a run of slow answers from any nodes, until the next prompt one.
 //! 4. A node that has answered nothing sent since is probed with a few repeats, not with all.
+//! 5. While its timers run late, a shard lets only a few forwarded writes fail over. At the start
+//!    of a flood no slow answer has come yet, and sending them all again would double the load.
 //!
 //! Prompt answers add no delay, so an idle cluster runs on the plain timeouts. Delays exclude the
 //! round trip to another site.
@@ -34,6 +36,8 @@ const SICK_FACTOR: u64 = 4;
 const RECHECK_MS: u64 = 50;
 /// The repeats that a silent node is sent in that interval.
 const PROBES_MAX: u32 = 2;
+/// The writes that a busy shard lets fail over within [`HALF_LIFE_MS`].
+const FAILOVERS_MAX: u32 = 8;
 
 /// What a node was asked for. Each kind has its own delay: a write takes longer when a message of
 /// the log is lost, and that must not postpone the repeat of such messages.
@@ -59,6 +63,8 @@ pub(crate) struct Pace {
     own: Peak,
     /// The last answer of another node, for each kind of [`Work`].
     latest: [Peak; KINDS],
+    /// The failovers that were asked for in the current interval, and its end.
+    failovers: (u32, Mono),
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +100,18 @@ impl Pace {
     fn raise(&mut self, work: Work, node: NodeId, earliest: Mono, now: Mono) {
         let peak = &mut self.nodes.entry(node).or_default().delays[work as usize];
         peak.raise(peak.limit(now.ms_since(earliest), now), now);
+    }
+
+    /// Whether one more write may turn to another leader.
+    pub(super) fn spend_failover(&mut self, now: Mono) -> bool {
+        if self.own.get(now) < 2 * PROMPT_US / 1_000 {
+            return true;
+        }
+        if now >= self.failovers.1 {
+            self.failovers = (0, now.plus_ms(HALF_LIFE_MS));
+        }
+        self.failovers.0 += 1;
+        self.failovers.0 <= FAILOVERS_MAX
     }
 
     /// Records that a timer which was `due` runs only `now`.

@@ -70,6 +70,23 @@ fn a_write_is_forwarded_once_to_a_busy_replica() {
 }
 
 #[test]
+fn a_shard_with_late_timers_lets_few_writes_fail_over_at_once() {
+    let mut world = busy_world(5, 0);
+    let due = world.now.mono;
+    pass(&mut world, 15);
+    world.nodes[0].units[0].shard.time_tick(due, world.now.mono);
+    world.cut.extend((1..5).map(|other| (0, other)));
+    for number in 0..KEYS {
+        world.ask(0, 0, set(number));
+    }
+    let [first, soon, late] = [10, 400, 800].map(|ms| {
+        pass(&mut world, ms);
+        sent(&world, "forward")
+    });
+    assert!(first < soon && 2 * soon < 3 * first && late >= 2 * first, "{first} {soon} {late}");
+}
+
+#[test]
 fn reads_do_not_fail_over_from_one_busy_replica_to_another() {
     assert_no_storm(5, 1_000, "other", |number| get(&key(number)));
 }

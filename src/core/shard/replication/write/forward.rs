@@ -52,11 +52,11 @@ impl Operation for ForwardOp {
         match event {
             Event::Answer(by, Message::ForwardReply { reply, .. }) => self.on_reply(cx, by, *reply),
             Event::Timer if self.leaders.is_expired(cx.now.mono) => self.give_up(cx),
-            Event::Timer if self.leaders.awaits_busy(cx, Work::Write) => {
-                self.leaders.postpone(cx);
-                Some(self)
-            }
             Event::Timer => {
+                if self.leaders.awaits_busy(cx, Work::Write) || !self.leaders.may_fail_over(cx) {
+                    self.leaders.postpone(cx);
+                    return Some(self);
+                }
                 self.leaders.on_write_overdue(cx);
                 self.ask_next(cx)
             }
