@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::harness::world::{Faults, World, delete, expire, get, node_id, put};
+use crate::api::convergent::Edit;
 use crate::api::{
-    Attempt, BatchKind, Command, Consistency, Expiry, Fault, Item, OnlyIf, Op, Reply, Request,
-    RequestId, WriteContext,
+    Attempt, BatchKind, Command, Consistency, ConvergentWrite, Expiry, Fault, Item, OnlyIf, Op,
+    Reply, Request, RequestId, WriteContext,
 };
 use crate::causality::{PartitionClock, SessionToken};
 use crate::cluster::{Layout, qualified_zone};
@@ -269,4 +270,24 @@ fn a_delete_at_local_whose_result_the_log_may_have_dropped_removes_only_older_va
     world.run_until(world.now.mono.plus_ms(100));
     assert_eq!(holders(&mut world, &old, "1").len(), 0);
     assert_eq!(holders(&mut world, &new, "3").len(), 6);
+}
+
+#[test]
+fn a_convergent_write_keeps_its_timeout_when_it_reads_the_disk() {
+    let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
+    Arc::make_mut(&mut world.layout).extension.partitioning.convergent.insert(key.bucket);
+    world.publish();
+    let write = ConvergentWrite { key: key.clone(), edit: Edit::Increment(1), bytes_max: u64::MAX };
+    let request = Request::new(Op::Conditional(Box::new(Command::Convergent(Box::new(write)))));
+    assert!(world.call(0, request.clone()).has_written());
+    world.run_until(world.now.mono.plus_ms(100));
+    let before = world.table(0, &key).holds(&key);
+    let ticket = world.ask(0, 0, Request { left_ms: 2_000, ..request });
+    world.table(0, &key).cold_percent = 100;
+    while world.table(0, &key).holds(&key) == before {
+        assert!(world.step_once());
+    }
+    isolate(&mut world, &[0]);
+    world.run_until(world.now.mono.plus_ms(1_500));
+    assert_eq!(world.replies.get(&ticket), None);
 }

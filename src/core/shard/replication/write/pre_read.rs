@@ -262,8 +262,11 @@ pub(crate) fn resume(
     match admission {
         Ok(Admission::Done | Admission::Asking) => {}
         Ok(Admission::Blocked) => {
-            // A longer wait would make the other replicas' answers stale.
-            request.left_ms = request.left_ms.min(LATE_MS);
+            // A longer wait would make the other replicas' answers stale. That cannot harm a
+            // convergent write, which has one leader, and between sites it needs all its time.
+            if !cx.view.has_sites() || ConvergentWrite::of(&request.op).is_none() {
+                request.left_ms = request.left_ms.min(LATE_MS);
+            }
             let pre_read = PreRead { origin, request, place, asked };
             cx.park(token, Waiting::Suspended(Box::new(pre_read)));
         }
