@@ -111,6 +111,8 @@ pub(crate) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
         truth.note_sites(layout);
         // Until the next link, a batch that a sole replica shows may not be on its successor.
         truth.history.has_single_replicas &= layout.ring_epoch() == 0;
+        // A newcomer that a fault starts before the bootstrap becomes a founder too.
+        truth.history.has_single_replicas &= layout.replica_set(PartitionId(0)).len() == 1;
     }
     let oldest = truth.ring.oldest_epochs.entry(place).or_default();
     if layout.ring_epoch() > 0 {
@@ -119,5 +121,20 @@ pub(crate) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
         if truth.ring.epochs.insert(place, epochs) != Some(epochs) {
             quorums::audit_all_reads(truth, hosts);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::scenario::Scenario;
+    use crate::scenario::options::Options;
+    use crate::world::World;
+
+    #[test]
+    fn the_first_layout_decides_whether_keys_have_single_replicas() {
+        let mut world = World::new(Scenario::of("founders", Options::calm(5)), false);
+        world.truth.history.has_single_replicas = true;
+        world.run_until(8_000_000);
+        assert!(!world.truth.history.has_single_replicas);
     }
 }
