@@ -1,8 +1,10 @@
 //! Nodes that are only busy are sent nothing twice, and those that stop are still replaced in time.
 
-use super::harness::world::{Faults, World, get, put};
+use super::harness::world::{Faults, World, get, node_id, put};
 use crate::api::{Command, Consistency, Fault, Op, Reply, Request, RequestId, Scan, WriteContext};
-use crate::hash::{BucketId, Key, Token};
+use crate::causality::PartitionClock;
+use crate::hash::{BucketId, Key, PartitionId, Token};
+use crate::shard::protocol::{Input, Message};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 const KEYS: usize = 200;
@@ -138,6 +140,23 @@ fn anti_entropy_does_not_push_what_a_slow_replica_is_still_receiving() {
     // The third replica notices the backlog only when it has asked for a clock.
     assert!(writer == 0 && third < 200, "they pushed {writer} and {third} keys");
     assert_eq!(world.table(2, &key(599)).holds(&key(599)).entries.len(), 1);
+}
+
+#[test]
+fn anti_entropy_repeats_a_lost_question_although_the_peer_keeps_asking() {
+    let mut world = World::new(1, 2, 1, 2, 1, FAULTS);
+    world.run();
+    world.cut.extend([(0, 1)]);
+    assert!(world.call(0, Request { level: Consistency::One, ..set(0) }).has_written());
+    pass(&mut world, 5_000);
+    world.sent.clear();
+    for _ in 0..15 {
+        let (partition, clock) = (PartitionId(0), Some(PartitionClock::new()));
+        let message = Message::ClockSummary { partition, clock, wants_answer: true };
+        world.step(0, 0, Input::Peer { from: node_id(1), message });
+        pass(&mut world, 1_000);
+    }
+    assert!(sent(&world, "clock") > 15, "it has only answered: {:?}", world.sent);
 }
 
 #[test]

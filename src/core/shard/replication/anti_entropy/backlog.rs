@@ -13,6 +13,8 @@ use crate::time::Mono;
 
 /// The longest backlog that can be measured, in rounds.
 const ROUNDS_MAX: u8 = 64;
+/// A question that has had no answer for so many rounds is probably lost.
+const OVERDUE_ROUNDS: u32 = 20;
 /// A replica that acknowledges nothing for so many milliseconds is receiving nothing more.
 const SILENCE_MS: u64 = 1_000;
 
@@ -36,6 +38,11 @@ pub(super) struct ClockDelay {
 impl ClockDelay {
     pub(super) fn on_question(&mut self, round: u32) {
         self.asked.get_or_insert(round);
+    }
+
+    /// Whether a question must be repeated. Until it is answered, no later event is pushed.
+    pub(super) fn is_overdue(self, round: u32) -> bool {
+        self.asked.is_some_and(|asked| round - asked >= OVERDUE_ROUNDS)
     }
 
     /// Returns by how many rounds a clock that has just arrived may be out of date.

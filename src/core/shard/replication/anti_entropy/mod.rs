@@ -497,7 +497,10 @@ impl AntiEntropy {
         let clock = owned.may(Duty::BeSource).then(|| owned.clock().clone());
         let depends_on = owned.newest();
         let peer_state = self.pairs.entry(pair).or_default();
-        peer_state.compared = Some(cx.now.mono);
+        // A peer that always asks first must not keep this replica from repeating a lost question.
+        if wants_answer || !peer_state.clock_delay.is_overdue(cx.partitions.round) {
+            peer_state.compared = Some(cx.now.mono);
+        }
         if wants_answer {
             peer_state.clock_delay.on_question(cx.partitions.round);
         }
