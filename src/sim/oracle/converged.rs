@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peerage_core::causality::{Dot, Entry};
+use peerage_core::causality::{Dot, Entry, Object};
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 
@@ -134,7 +134,11 @@ pub(crate) fn check_converged(world: &mut World) {
         differences(world, true).into_iter().partition(|(key, _)| has_only_metadata(world, key));
     let (swept, others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|(key, _)| agree_but_for_tallies(copies(world, key)));
+    let now_ms = world.hosts[0].clock.unix_ms(world.env.now_us);
+    let (expired, others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|(key, _)| agree_but_for_expired(copies(world, key), now_ms));
     report_all(world, EQUAL, others);
+    await_equality(world, "replicas were purging the loser of an expired value", expired);
     // Each replica purges metadata at its own time, so the comparison may fall between two purges.
     await_equality(world, "replicas were purging an absent key", purging);
     // A sweep may correct a tally after the last read, and only anti-entropy spreads that write.
@@ -163,6 +167,16 @@ fn copies(world: &World, key: &Key) -> Vec<Vec<Entry>> {
         .map(|&place| truth.ledger.newest(place).remove(key))
         .map(|record| record.map_or_else(Vec::new, |it| it.object.entries.clone()))
         .collect()
+}
+
+/// A loser expires with its winner, even if it has no expiry of its own.
+fn agree_but_for_expired(mut copies: Vec<Vec<Entry>>, unix_ms: u64) -> bool {
+    for entries in &mut copies {
+        let mut object = Object { entries: std::mem::take(entries), ..Object::default() };
+        object.hide_expired(unix_ms);
+        *entries = object.entries;
+    }
+    copies.windows(2).all(|pair| pair[0] == pair[1])
 }
 
 fn agree_but_for_tallies(mut copies: Vec<Vec<Entry>>) -> bool {
@@ -232,6 +246,16 @@ mod tests {
     use peerage_core::time::Hlc;
 
     use super::*;
+
+    #[test]
+    fn a_loser_may_be_missing_only_once_its_winner_has_expired() {
+        let value = |seq| Entry::register(Dot { seq, ..Dot::default() }, Hlc(seq), "v".into());
+        let mut winner = Entry { expiry_ms: 100, path: Bytes::from_static(&[2]), ..value(2) };
+        winner.dot.actor.0 = u64::MAX;
+        let copies = vec![vec![value(1), winner], Vec::new()];
+        assert!(!agree_but_for_expired(copies.clone(), 99));
+        assert!(agree_but_for_expired(copies, 100));
+    }
 
     #[test]
     fn of_a_live_collection_only_the_tallies_may_differ_for_a_while() {
