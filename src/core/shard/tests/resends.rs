@@ -150,8 +150,12 @@ fn anti_entropy_repeats_a_lost_question_although_the_peer_keeps_asking() {
     assert!(world.call(0, Request { level: Consistency::One, ..set(0) }).has_written());
     pass(&mut world, 5_000);
     world.sent.clear();
+    // The peer is ahead, because a replica asks nothing while it pushes.
+    let dot = world.table(0, &key(0)).holds(&key(0)).entries[0].dot;
+    let mut ahead = PartitionClock::new();
+    ahead.add_run(dot.actor, 1..=dot.seq + 1);
     for _ in 0..15 {
-        let (partition, clock) = (PartitionId(0), Some(PartitionClock::new()));
+        let (partition, clock) = (PartitionId(0), Some(ahead.clone()));
         let message = Message::ClockSummary { partition, clock, wants_answer: true };
         world.step(0, 0, Input::Peer { from: node_id(1), message });
         pass(&mut world, 1_000);
