@@ -55,14 +55,14 @@ prefer_memory() { # moves TMPDIR to /dev/shm, if that has 4 GiB free and can hol
     export TMPDIR=$in_memory
 }
 
-steadily() { # steadily COMMAND...: tried again where a registry does not answer for a moment
-    local pause
+steadily() { # steadily PROGRAM...: tried again where a registry fails or a download stalls
+    local pause bounded=(timeout --foreground --verbose --kill-after 10)
     for pause in 2 5 15; do
-        "$@" && return
+        "${bounded[@]}" 150 "$@" && return
         echo "$1 failed; again in $pause s" >&2
         sleep "$pause"
     done
-    "$@" || fail "$*"
+    "${bounded[@]}" 450 "$@" || fail "$*"
 }
 
 clients=${PEERAGE_CLIENTS:-$work/clients} # where libraries are installed; kept if it is given
@@ -165,7 +165,8 @@ replies() { # replies PORT PATTERN JSON: whether a part of the reply matches; pr
 
 answers() { # answers PATTERN REDIS_CLI_ARGUMENT...: whether all of the reply matches; prints it
     local reply
-    reply=$(redis-cli "${@:2}") && echo "$reply" && [[ $reply =~ ^($1)$ ]]
+    reply=$(timeout --foreground --verbose "$patience" redis-cli "${@:2}") && echo "$reply" &&
+        [[ $reply =~ ^($1)$ ]]
 }
 
 wait_ready() { # wait_ready PORT [SECONDS]: until the node answers reads

@@ -8,8 +8,10 @@ set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
 
+echo "== install"
 python_packages "$here/libraries/requirements.txt" "$clients/libraries/venv"
 node_packages "$here/libraries/package.json" "$clients/libraries"
+echo "== start"
 start_cluster "$@"
 
 echo "== Python"
