@@ -21,6 +21,8 @@
 //! A delete with a context marks no round. Its client has not seen the round's value, which may be
 //! acknowledged already, and a context never removes what its client has not seen.
 
+use serde::{Deserialize, Serialize};
+
 use super::retry::DELETED;
 use super::{Actor, ActorExt, Dot, Entry, Object, VersionVector};
 
@@ -34,7 +36,7 @@ pub(super) const LAST: u64 = FIRST + SERIAL_MASK;
 const PENDING: u64 = 1;
 
 /// Names a round of a consensus log by the first broadcast that shows it to the replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RoundId(u64);
 
 impl RoundId {

@@ -9,6 +9,7 @@ pub(crate) mod content_check;
 pub(crate) mod copies;
 pub(crate) mod faults;
 mod io;
+pub(crate) mod locks;
 pub mod message;
 pub(crate) mod relay;
 pub(crate) mod ring;
@@ -30,6 +31,7 @@ pub(crate) use copies::Copies;
 pub(crate) use faults::{byte, describe_refusal, overloaded, unavailable};
 pub(crate) use io::Origin;
 pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
+pub use locks::INTENT_BUCKET;
 pub use message::Message;
 pub(crate) use message::{
     CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness,
