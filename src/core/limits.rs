@@ -506,6 +506,12 @@ pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
 /// The deletes that the leaders of all partitions together remember for WATCH. EXEC fails if an
 /// absent key was watched before the oldest of them.
 pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
+/// How long the coordinator of a small transaction across partitions may be silent, in
+/// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
+pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// The unfinished transactions across partitions that one partition records. Further ones are
+/// refused as overloaded.
+pub(crate) const INTENTS_MAX: usize = 1_024;
 /// Time between two heartbeats of a primary, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
 /// Silence of the primary after which a secondary seeks an election, in milliseconds.

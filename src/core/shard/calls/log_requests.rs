@@ -12,6 +12,7 @@ use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::redis::needs_level;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
+use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
 use crate::shard::replica::identity;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, is_ordered_change};
@@ -122,6 +123,18 @@ pub(crate) fn submit_blocking(
     }
     submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen: None });
     Ok(())
+}
+
+/// Sends a step of a transaction across partitions to the log of one of them.
+pub(crate) fn submit_step(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    (partition, left_ms): (PartitionId, u32),
+    step: Step,
+    copies: Copies,
+) {
+    let job = Job { copies, ..Job::internal(Task::Step(Box::new(step)), 0) };
+    submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen: None });
 }
 
 /// Answers OUTCOME for a write that may have gone through the log. `plain` is what the replicas

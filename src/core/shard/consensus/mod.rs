@@ -115,6 +115,7 @@ pub(crate) use log::stored::value_bytes_min;
 pub(crate) use pages::page_key;
 use partition_map::{PartitionMap, PartitionQueue};
 use quorums::Quorums;
+pub(crate) use results::request_name;
 use snapshots::Snapshots;
 use timers::Timers;
 

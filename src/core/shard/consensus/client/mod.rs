@@ -175,7 +175,7 @@ impl Submission {
 
     /// Whether a second attempt cannot apply it twice.
     fn is_repeatable(&self) -> bool {
-        !self.job.task.is_write() || self.job.id.is_some()
+        !self.job.task.is_write() || self.job.id.is_some() || self.job.task.step().is_some()
     }
 
     fn may_be_applied(&self) -> bool {

@@ -155,6 +155,7 @@ impl<'a> Evaluation<'a> {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
             Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), corrupt)),
+            Task::Step(_) => return Err(Fault::TimedOut),
             Task::Barrier => return Ok(Some(Reply::Count(0))),
         };
         env.cx.view.check_command_placement(command)?;
