@@ -139,6 +139,7 @@ impl Connection {
             self.epoch = layout.epoch;
             self.session.is_standalone = layout.is_standalone();
             self.session.single_partition.clone_from(&layout.extension.partitioning.single);
+            self.session.linearizable.clone_from(&layout.extension.linearizable);
         }
     }
 

@@ -31,6 +31,8 @@ pub struct Session {
     waiting: Waiting,
     /// The single-partition buckets of the newest layout that the connection has seen.
     pub(crate) single_partition: BTreeSet<BucketId>,
+    /// Its buckets with the policy `linearizable`.
+    pub(crate) linearizable: BTreeSet<BucketId>,
     /// Whether that layout's Redis mode is `standalone`.
     pub(crate) is_standalone: bool,
 }

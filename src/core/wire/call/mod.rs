@@ -5,6 +5,7 @@
 //! previous one has arrived.
 
 pub(super) mod flush;
+mod isolation;
 mod length;
 pub(super) mod pages;
 pub(super) mod sharing;
@@ -57,6 +58,10 @@ pub struct Call {
     has_empty_pattern: bool,
     /// Whether it explains a key of a convergent bucket.
     explains_parts: bool,
+    /// Whether its client lets it overtake commands on other keys in a linearizable bucket.
+    pub(super) waives_order: bool,
+    /// The Redis command behind a request that is no transaction, in a linearizable bucket.
+    original: Option<Box<sharing::Original>>,
     /// The scope by which its lists of keys are filtered.
     scope: Option<Arc<AccessScope>>,
     /// The requested keys, if the client uses a session.
@@ -188,6 +193,8 @@ impl Call {
             closes: false,
             has_empty_pattern: false,
             explains_parts: false,
+            waives_order: false,
+            original: None,
             scope: None,
             asked,
             command,
@@ -315,58 +322,6 @@ impl Call {
     /// Answers a call that has sent no request yet.
     pub(super) fn refuse(&mut self, fault: Fault) {
         (self.work, self.asked) = (Work::One(One::Has(Box::new(Reply::Fault(fault)))), None);
-    }
-
-    /// Makes its requests one atomic request, where the layout allows that and asks for it.
-    pub(super) fn fit_to(&mut self, layout: &Layout) {
-        if let [Request { op: Op::Explain { key }, .. }] = self.requests() {
-            self.explains_parts = layout.is_convergent(key.bucket);
-        }
-        let Work::Many(many) = &mut self.work else { return };
-        many.partitions = layout.partitions;
-        let has_primary = layout.mode() == Mode::PrimarySecondary;
-        let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
-        let has_one_log =
-            has_primary || keys.clone().all(|it| layout.is_single_partition(it.bucket));
-        if keys.clone().next().is_some_and(|key| layout.is_convergent(key.bucket)) {
-            return;
-        }
-        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
-        let first = partitions.next();
-        if has_one_log || many.is_isolated() && partitions.all(|other| Some(other) == first) {
-            many.make_strict(layout);
-            self.read_as_snapshot();
-            self.delete_as_batch();
-        }
-    }
-
-    /// Makes its deletes of several keys one request. The keys must lie in one partition.
-    fn delete_as_batch(&mut self) {
-        let key = |request: &Request| {
-            request.op.key().filter(|_| matches!(request.op, Op::Delete { .. })).cloned()
-        };
-        let keys: Option<Vec<Key>> = self.requests().iter().map(key).collect();
-        if let ([first, _, ..], Some(keys)) = (self.requests(), keys) {
-            let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
-            self.work = Work::One(One::Asks(Box::new(Request { op, ..first.clone() })));
-        }
-    }
-
-    /// Makes its reads of several keys one request, which sees them at one instant. The keys must
-    /// lie in one partition. Reads at level `one` stay local, except in a transaction.
-    fn read_as_snapshot(&mut self) {
-        let Work::Many(many) = &mut self.work else { return };
-        let requests = many.requests.as_slice();
-        let key = |request: &Request| {
-            let is_local = request.level == Consistency::One && !many.is_isolated();
-            request.op.key().filter(|_| matches!(request.op, Op::Get { .. }) && !is_local).cloned()
-        };
-        let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
-        if let ([first, _, ..], Some(keys)) = (requests, keys) {
-            let op = Op::Conditional(Box::new(Command::GetMany { keys }));
-            many.requests = vec![Request { op, ..first.clone() }].into_iter();
-            many.is_snapshot = true;
-        }
     }
 
     /// Sets the request id of the call's writes.
@@ -774,23 +729,6 @@ impl Many {
             transaction,
             length: None,
             partitions: 1,
-        }
-    }
-
-    /// Whether its reads must see one instant if their keys share a partition.
-    fn is_isolated(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
-    }
-
-    /// A transaction that reads one key needs no log. At `quorum` it still must not show a write
-    /// that a later read misses.
-    fn make_strict(&mut self, layout: &Layout) {
-        if self.is_isolated()
-            && let [read] = self.requests.as_mut_slice()
-            && layout.buckets.apply_policy(read).is_ok()
-            && (read.level, read.r) == (Consistency::Quorum, None)
-        {
-            read.level = Consistency::Strict;
         }
     }
 

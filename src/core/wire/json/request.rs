@@ -135,6 +135,7 @@ pub(super) fn parse(
     if let Err(fault) = call.confine(&parser.session.access) {
         call = super::refuse(fault);
     }
+    call.waives_order = fields.raw(Field::Unordered) == Some("true");
     call.command = CommandId::of_json(&name);
     call.excerpt = if call.is_blocking() {
         Excerpt::Blocking

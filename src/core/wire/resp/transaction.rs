@@ -207,7 +207,9 @@ impl Planner {
         self.transactions.watched.has_failed |= keys.is_err();
         let keys = keys?;
         let get = |key: &Key| {
-            plain(Op::Conditional(Box::new(api::Command::Get { key: key.clone() })), session)
+            let op = Op::Conditional(Box::new(api::Command::Get { key: key.clone() }));
+            // On a read, `previous` tells the leader that the key is watched.
+            api::Request { previous: true, ..plain(op, session) }
         };
         self.transactions.is_paused = true;
         Ok(Call::many(keys.iter().map(get).collect(), self.answer(Body::Watched(keys))))

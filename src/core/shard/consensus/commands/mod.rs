@@ -32,7 +32,11 @@ pub(super) use workspace::{Room, Workspace};
 /// Runs a command that is no transaction. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {
     let result = if let Command::Get { key } = command {
-        Ok(Reply::Read(read(workspace, key)))
+        Ok(Reply::Read(if previous {
+            deletions::watch(workspace, key)
+        } else {
+            read(workspace, key)
+        }))
     } else if let Command::GetMany { keys } = command {
         read_many(workspace, keys)
     } else {
