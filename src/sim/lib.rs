@@ -57,6 +57,7 @@ mod search;
 mod shrink;
 #[cfg(test)]
 mod siblings;
+mod spanning;
 pub mod strength;
 mod subscribers;
 mod trace;

@@ -3,7 +3,7 @@
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
 //! cachers, chain writers, converters, flooders, the health checks, consumers, transactions,
-//! pipelines, and the checker clients.
+//! pipelines, and the checker clients. Those of `spanning` come just before the health checks.
 
 mod contexts;
 mod expiry;
@@ -36,6 +36,8 @@ use super::rehearsal::clients::RedisClients;
 use super::ring_failures::RingProbers;
 use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
+use super::spanning::SpanningClients;
+use super::spanning::weak_writes::{self, WeakWriters};
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
 use super::transactions::backups::{self, Backups};
@@ -73,6 +75,8 @@ pub(super) struct Clients {
     pub(super) chain_writers: ChainWriters,
     pub(super) converters: Converters,
     pub(super) flooders: Flooders,
+    pub(super) spanning: SpanningClients,
+    pub(super) weak_writers: WeakWriters,
     health_checks: HealthChecks,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
@@ -101,7 +105,9 @@ impl Clients {
             after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
         let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
         let flooders = after(&converters, extras.flooders.into());
-        let health_checks = after(&flooders, extras.health_checks.into());
+        let spanning = after(&flooders, extras.spanning.into());
+        let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
+        let health_checks = after(&weak, extras.health_checks.into());
         let consumers = after(&health_checks, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -129,6 +135,8 @@ impl Clients {
             chain_writers: ChainWriters::new(chained, &env.rng),
             converters: Converters::new(converters, &env.rng),
             flooders: Flooders::new(flooders),
+            spanning: SpanningClients::new(spanning, &env.rng),
+            weak_writers: WeakWriters::new(weak),
             health_checks: HealthChecks::new(health_checks),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
@@ -139,7 +147,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 14] = [
+        let all: [&mut dyn ClientFamily; 16] = [
             &mut self.races,
             &mut self.probers,
             &mut self.ring_probers,
@@ -151,6 +159,8 @@ impl Clients {
             &mut self.chain_writers,
             &mut self.converters,
             &mut self.flooders,
+            &mut self.spanning,
+            &mut self.weak_writers,
             &mut self.health_checks,
             &mut self.consumers,
             &mut self.transactions,

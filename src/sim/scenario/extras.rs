@@ -20,6 +20,8 @@ pub struct Extras {
     pub(crate) frugal: bool,
     /// Redis clients that race plain and log writes on the same keys.
     pub racers: u8,
+    /// Redis clients that run transactions across partitions beside plain reads and writes.
+    pub spanning: u8,
     /// Whether an operator makes the racers' databases single partitions.
     pub(crate) single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
@@ -101,6 +103,7 @@ pub impl Options {
             || self.log.extras.chain_writers > 0
             || self.log.extras.ring_probers > 0
             || self.log.extras.flooders > 0
+            || self.log.extras.spanning > 0
             || others != [0; 7]
     }
 

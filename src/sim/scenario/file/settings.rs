@@ -188,6 +188,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
     // Further clients that race plain and log writes on the same keys (K1).
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
+    // Further clients that run transactions across partitions beside plain requests on the same
+    // keys, joined by two that race them with writes at `one`. All wait for feature level 5.
+    setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.log.extras.spanning)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
