@@ -60,7 +60,7 @@ step = [
   {at = "0s", client = "a", command = "INCR h", error = "WRONGTYPE"},
   {at = "0s", client = "a", command = "SELECT 2"},
   {at = "0s", client = "a", command = "EXISTS h", via = "n3", reply = 0},
-  {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], error = "CROSSSLOT"},
+  {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], reply = [1, 1]},
   {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], bucket = "one", reply = [1, 1]},
   {at = "0s", command = "EVAL 'return ARGV[1] * 2' 0 21", reply = 42},
   {at = "0s", command = "BLPOP q 0", reply = ["q", "job"]},
@@ -70,7 +70,7 @@ step = [
   {every = "1s", command = "JSON.GET doc"},
 ]"#;
     let seen = &run(scenario, None)["clients"];
-    assert_eq!((number(&seen["total"]["ok"]), number(&seen["total"]["error"])), (18, 5));
+    assert_eq!((number(&seen["total"]["ok"]), number(&seen["total"]["error"])), (19, 4));
     assert_eq!(seen["unsupported"], json!({"JSON.GET": 3}));
     assert_eq!(column(&seen["values"], "key"), json!(["h", "n:0", "n:1", "a", "b"]));
     let text = sim(1, "run", &scenario.replace("42", "43").replace("\"5\"", "\"6\""), None);

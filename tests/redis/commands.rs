@@ -25,7 +25,8 @@
 //! | `$local` | the commands of a template that a transaction may contain |
 //! | `$blind`, `$read` | an unconditional write; a read |
 //!
-//! After a template's first word `=`, all its keys lie in one partition.
+//! After a template's first word `=`, all its keys have the tag `{t}`. Every other sequence drops
+//! all tags, so that its commands span partitions.
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -135,7 +136,7 @@ const ALL_LOCAL: &[&[(u32, &str)]] =
 const ALL_OTHERS: &[&[(u32, &str)]] =
     &[TEMPLATES, bits::OTHERS, lists::BLOCKING, sorted_sets::BLOCKING, streams::OTHERS];
 
-/// What a transaction across partitions may contain.
+/// Unconditional writes, and reads.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
                      SET $key $value KEEPTTL|SET $key $value PXAT 1|\
                      SETEX $key $bad $value|MSET $key $value $key $value|DEL $key|\
@@ -236,6 +237,8 @@ pub(crate) struct Generator {
     values: u64,
     /// Whether the keys of the current template must lie in one partition.
     is_local: bool,
+    /// Whether the current sequence keeps its tags.
+    has_tags: bool,
     script: String,
     /// The multiples of [`TTL_STEP_S`] that this sequence has not used. Two equal TTLs would make
     /// `GT` and `LT` depend on timing.
@@ -245,7 +248,7 @@ pub(crate) struct Generator {
 impl Generator {
     pub(crate) fn new(random: Xoshiro256PlusPlus) -> Self {
         let (keys, script) = (Vec::new(), String::new());
-        Self { random, keys, values: 0, is_local: false, script, ttls: Vec::new() }
+        Self { random, keys, values: 0, is_local: false, has_tags: false, script, ttls: Vec::new() }
     }
 
     /// Starts a sequence on `count` keys. Half share a hash tag, and one may be empty.
@@ -256,6 +259,7 @@ impl Generator {
             number => format!("k{number}"),
         };
         self.keys = (0..count).map(|_| key()).collect();
+        self.has_tags = !self.has_tags;
         self.ttls = (5..500).collect();
     }
 
@@ -266,7 +270,9 @@ impl Generator {
         // A tilde alone is an option of XTRIM.
         let spaced = |word: String| if word == "~" { word } else { word.replace('~', " ") };
         let with_spaces = |words: Command| words.into_iter().map(spaced).collect();
-        self.expand(template).split(" ; ").map(command).map(with_spaces).collect()
+        let line = self.expand(template);
+        let line = if self.has_tags { line } else { line.replace("{t}", "t") };
+        line.split(" ; ").map(command).map(with_spaces).collect()
     }
 
     fn weighted(&mut self, templates: &[(u32, &'static str)]) -> &'static str {
@@ -320,7 +326,9 @@ impl Generator {
                 self.script = self.pick(&SCRIPTS).to_owned();
                 self.script.clone()
             }
-            "$undeclared" => self.pick(&UNDECLARED).to_owned(),
+            "$undeclared" if self.has_tags => self.pick(&UNDECLARED).to_owned(),
+            // Only a script's first call is sure to be ordered with commands on other partitions.
+            "$undeclared" => format!("{}~--{}", self.pick(&UNDECLARED), self.fill("$value")),
             "$sha" => {
                 let sha1 =
                     digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script.replace('~', " ").as_bytes());

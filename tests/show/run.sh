@@ -11,7 +11,7 @@
 #   PEERAGE_PLANTED   a binary with planted bugs, so that page.sh draws real violations
 #
 # They need Python 3.11 and the Debian packages python3-venv, redis-tools, ruby-sidekiq, iproute2,
-# strace, procps and chromium.
+# strace, procps, php-cli, php-redis, php-symfony-cache and chromium.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 
@@ -23,6 +23,7 @@ clients busy    libraries.sh
 clients busy    python.sh
 queues  busy    queues.sh
 queues  busy    queues/faults.py
+queues  busy    transfers.py
 queues  busy    sentinel.sh
 records busy    records/grow.sh
 records busy    records/import_export.sh

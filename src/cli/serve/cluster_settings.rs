@@ -60,9 +60,9 @@ pub(crate) struct ClusterSettings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RedisMode {
-    /// Keys spread over all nodes, and those of one transaction need a common {tag}
+    /// Keys spread over all nodes, and a transaction across partitions takes a two-phase commit
     Cluster,
-    /// Each database is one partition, in which commands may combine any keys
+    /// Each database is one partition, which makes its transactions cheaper
     Standalone,
 }
 

@@ -57,7 +57,7 @@ pub(crate) struct Command {
     pub(crate) role: Option<Role>,
     /// The feature level from which every leader knows its handler.
     pub(crate) feature_level: u32,
-    /// Whether it runs a script, which may use any key of its partition.
+    /// Whether it runs a script, which may use any key.
     pub(crate) is_script: bool,
     /// Whether it reads only the existence, the type and the expiry of its keys.
     pub(crate) ignores_values: bool,

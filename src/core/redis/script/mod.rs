@@ -1,4 +1,4 @@
-//! EVAL and its variants: Lua 5.1 scripts on the keys of one partition.
+//! EVAL and its variants: Lua 5.1 scripts.
 //!
 //! Each call starts from a saved Lua state, so nothing passes to the next one. A script has no
 //! files, network, clock or randomness of the host. Its work is counted in instructions, not in
@@ -84,10 +84,9 @@ const TYPES_FEATURE_LEVEL: u32 = 3;
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 pub(super) const COMMANDS: &[Command] = &[
-    write("eval", -3, call).script().says(
-        "script numkeys [key ...] [argument ...]",
-        "runs a Lua script on keys of one partition",
-    ),
+    write("eval", -3, call)
+        .script()
+        .says("script numkeys [key ...] [argument ...]", "runs a Lua script atomically"),
     read("eval_ro", -3, call)
         .script()
         .says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),

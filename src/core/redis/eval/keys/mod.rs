@@ -14,7 +14,7 @@ use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("copy", -3, copy).keys(1, 2, 1).since(3).says(
         "source destination [DB number] [REPLACE]",
-        "copies a key with its TTL within its partition; returns whether it did",
+        "copies a key with its TTL; returns whether it did",
     ),
     removal("del", -2, delete)
         .keys(1, -1, 1)
@@ -47,9 +47,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .ignoring_values()
         .says("key", "like EXPIRETIME, in milliseconds"),
     read("pttl", 2, expiry).ignoring_values().says("key", "like TTL, in milliseconds"),
-    write("rename", 3, rename)
-        .keys(1, 2, 1)
-        .says("key newkey", "renames a key within its partition"),
+    write("rename", 3, rename).keys(1, 2, 1).says("key newkey", "renames a key"),
     write("renamenx", 3, rename)
         .keys(1, 2, 1)
         .says("key newkey", "like RENAME, unless the new key exists"),
