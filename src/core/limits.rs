@@ -509,6 +509,9 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
 pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// How long a transaction across partitions may take to lock its keys, in milliseconds. Then it
+/// starts again. A replica that has lost its data delays quorum writes that need it for as long.
+pub(crate) const PREPARE_MS_MAX: u64 = 3_000;
 /// The unfinished transactions across partitions that one partition records. Further ones are
 /// refused as overloaded.
 pub(crate) const INTENTS_MAX: usize = 1_024;

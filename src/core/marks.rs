@@ -32,6 +32,8 @@ pub const NAMES: &[&str] = &[
     "a read in a session was satisfied by a later answer",
     "a read in a session waited until a replica had caught up",
     "a read was refused because every replica was behind its session",
+    "a read waited for an intent",
+    "the acknowledgement of a write waited for an intent",
     // The change feed.
     "the journal of the change feed dropped an entry",
     "a poll of the change feed stopped within the journal",

@@ -54,6 +54,12 @@ impl RoundId {
         Dot { actor: Actor(self.0 & !SERIAL_MASK), seq: FIRST + (self.0 & SERIAL_MASK) }
     }
 
+    /// Whether a deleting or a pending marker concerns this round.
+    pub(crate) fn is_named_by(self, marker: Dot) -> bool {
+        let own = self.deleting_marker();
+        marker.actor.0 & !PENDING == own.actor.0 && marker.seq >= own.seq
+    }
+
     pub(crate) fn pending_marker(self) -> Dot {
         let Dot { actor, seq } = self.deleting_marker();
         Dot { actor: Actor(actor.0 | PENDING), seq }

@@ -248,6 +248,9 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     let repairs = sum(|shard| shard.content_repairs.load(Ordering::Relaxed));
     out.counter("peerage_anti_entropy_content_repairs_total", help, repairs);
 
+    let help = "Intents of unfinished transactions across partitions that this node stores.";
+    out.gauge("peerage_open_intents", help, sum(|it| it.open_intents.load(Ordering::Relaxed)));
+
     let help = "Reads that found siblings.";
     out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));
     let help = "Writes that left siblings.";

@@ -16,6 +16,7 @@ pub(crate) struct ShardMetrics {
     pub(super) read_repairs: AtomicU64,
     pub(super) synced: AtomicU64,
     pub(super) content_repairs: AtomicU64,
+    pub(super) open_intents: AtomicU64,
     pub(super) hedges: AtomicU64,
     pub(super) expired: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
@@ -38,6 +39,7 @@ impl ShardMetrics {
         self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
         self.synced.store(counters.synced, Ordering::Relaxed);
         self.content_repairs.store(worker.shard().content_repairs(), Ordering::Relaxed);
+        self.open_intents.store(worker.shard().open_intents() as u64, Ordering::Relaxed);
         self.hedges.store(counters.hedges, Ordering::Relaxed);
         self.expired.store(counters.expired, Ordering::Relaxed);
     }

@@ -13,6 +13,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::health::NodeHealth;
+use super::held::HeldRequests;
 use super::latency::Latency;
 use super::loader::Loader;
 use super::log_requests::LogRequest;
@@ -81,6 +82,7 @@ shared_state! {
     operations: Operations,
     submitted: VecDeque<LogRequest>,
     queues: WaitQueues,
+    held: HeldRequests,
     loader: Loader,
     loopback: Loopback,
     latency: Latency,

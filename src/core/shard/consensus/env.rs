@@ -13,7 +13,6 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
 use crate::shard::protocol::{PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
-use crate::shard::replica::partition::open_rounds::OpenRounds;
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Duty, Partition, Record, Records, is_in_index};
 use crate::shard::replication::serve::Local;
@@ -75,11 +74,11 @@ impl Env<'_, '_> {
     }
 
     /// Where this replica notes the rounds that it hears of, if they have names.
-    pub(super) fn open_rounds(&mut self) -> Option<&mut OpenRounds> {
+    pub(super) fn open_rounds(&mut self) -> Option<&mut Partition> {
         if !self.names_rounds() {
             return None;
         }
-        self.cx.partitions.owned_mut(self.partition).map(|owned| &mut owned.open_rounds)
+        self.cx.partitions.owned_mut(self.partition)
     }
 
     /// The first and the last token of the partition.

@@ -34,7 +34,7 @@ use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
     AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads,
-    Sweeper, batch, expiry, ownership, relay, serve,
+    Sweeper, batch, expiry, holds, ownership, relay, serve,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -125,12 +125,29 @@ impl Features {
         self.pages.work(cx, units);
         self.run_loopback(cx);
         self.run_consensus(cx);
+        if std::mem::take(&mut cx.partitions.has_unlocked) {
+            self.release_held(cx);
+        }
         sentinel::follow_leader(cx, &mut self.redis, &self.consensus);
         self.run_evictor(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
         self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
+    }
+
+    /// Lets requests go on that have waited for the locks of transactions.
+    fn release_held(&mut self, cx: &mut Context<'_>) {
+        for (from, read) in holds::release(cx) {
+            self.on_message(cx, from, read);
+        }
+    }
+
+    /// Serves a quorum read that waits for no vote, unless its keys are locked.
+    fn on_settled(&mut self, cx: &mut Context<'_>, from: NodeId, read: Message) {
+        if let Some(read) = holds::unless_locked(cx, from, read) {
+            self.on_message(cx, from, read);
+        }
     }
 
     /// Lets writes go on that have waited for the disk.
@@ -201,6 +218,9 @@ impl Features {
         self.observers.with(cx, |cx, it| feed::on_timer(cx, &mut it.feed));
         self.observers.with(cx, |cx, it| changes::on_timer(cx, &mut it.journal));
         self.on_ring_timer(cx);
+        if holds::on_timer(cx) {
+            self.release_held(cx);
+        }
         self.consensus.on_timer(cx);
     }
 
@@ -274,7 +294,7 @@ impl Features {
             Message::Confirm(message) => self.reads.on_message(cx, from, *message),
             Message::Settled(message) => {
                 if let Some(message) = self.consensus.unless_in_doubt(cx, from, *message) {
-                    self.on_message(cx, from, message);
+                    self.on_settled(cx, from, message);
                 }
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
@@ -330,6 +350,7 @@ impl Features {
             Reader::HintHandoff,
             Reader::RingPurge,
             Reader::SearchTexts,
+            Reader::Locks,
             Reader::Consensus,
         ] {
             self.resume_reader(cx, reader, token);
@@ -355,6 +376,7 @@ impl Features {
             Reader::SearchTexts => {
                 observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
             }
+            Reader::Locks => holds::recovery::on_fetched(cx, token),
             Reader::Consensus => self.consensus.on_fetched(),
         }
         self.consensus.client.start_submitted(cx);
@@ -500,7 +522,7 @@ impl Features {
         while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {
                 for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {
-                    self.on_message(cx, from, message);
+                    self.on_settled(cx, from, message);
                 }
             }
             self.run_loopback(cx);

@@ -27,6 +27,7 @@ use crate::search::Job;
 use crate::shard::calls::Operations;
 use crate::shard::calls::context::{Shared, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
+use crate::shard::calls::held::HeldRequests;
 use crate::shard::calls::latency::Latency;
 use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
@@ -103,6 +104,7 @@ impl Shard {
             random,
             submitted: VecDeque::new(),
             queues: WaitQueues::default(),
+            held: HeldRequests::default(),
             loader: Loader::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
@@ -193,6 +195,7 @@ impl Shard {
             self.shared.operations.deadline(),
             self.shared.queues.parked.deadline(),
             self.shared.queues.behind.deadline(),
+            self.shared.held.deadline,
             self.features.disk_queue.deadline(),
             self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
@@ -224,6 +227,7 @@ impl Shard {
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
             || !self.shared.partitions.torn.is_empty()
+            || self.shared.partitions.has_unlocked && !self.shared.held.queue.is_empty()
     }
 
     /// Runs background jobs for at most `units` records.
@@ -247,6 +251,11 @@ impl Shard {
         self.features.batch_logs.len()
     }
 
+    /// The number of intents that this shard stores.
+    pub fn open_intents(&self) -> usize {
+        self.shared.partitions.open_intents
+    }
+
     /// The number of blocked clients that wait for a wake-up, with no command under way.
     pub(crate) fn sleeping_clients(&self) -> usize {
         redis::sleeping_clients(&self.shared.operations)
@@ -257,7 +266,9 @@ impl Shard {
         let jobs = self.features.pages.len() + self.features.locks.len();
         (
             self.shared.operations.len() + jobs,
-            self.shared.queues.parked.len() + self.shared.queues.behind.len(),
+            self.shared.queues.parked.len()
+                + self.shared.queues.behind.len()
+                + self.shared.held.queue.len(),
         )
     }
 

@@ -611,12 +611,15 @@ impl Message {
     }
 }
 
-/// The released enum cannot grow, so these reasons travel as [`Nack::Rebuilding`].
+/// The released enum cannot grow, so these reasons travel as other ones.
 impl Nack {
     /// The replica is healthy, but a record that the request needs is corrupt.
     pub(crate) const CORRUPT_RECORD: Self = Self::Rebuilding;
     /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
     pub(crate) const CLOCK_UNCERTAIN: Self = Self::Rebuilding;
+    /// The write is durable, but its key is locked. An acknowledgement follows when it is free.
+    /// Sent from feature level 5 on.
+    pub(crate) const LOCKED: Self = Self::Done;
 }
 
 impl CallId {

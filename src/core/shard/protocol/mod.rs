@@ -10,7 +10,6 @@ pub(crate) mod copies;
 pub(crate) mod faults;
 mod io;
 pub(crate) mod ledger;
-pub(crate) mod locks;
 pub mod message;
 pub(crate) mod relay;
 pub(crate) mod ring;
@@ -33,7 +32,6 @@ pub(crate) use copies::Copies;
 pub(crate) use faults::{byte, describe_refusal, overloaded, unavailable};
 pub(crate) use io::Origin;
 pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
-pub use locks::INTENT_BUCKET;
 pub use message::Message;
 pub(crate) use message::{
     CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness,

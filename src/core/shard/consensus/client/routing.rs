@@ -32,7 +32,9 @@ impl Consensus {
             && cx.view.joint_replicas(place.partition).is_none()
             && cx.view.serves(place.partition)
             && cx.partitions.owned(place.partition).is_some_and(|owned| {
-                owned.may(Duty::Vote) && log.is_none_or(|log| log.is_quiet(owned.clock()))
+                owned.may(Duty::Vote)
+                    && owned.locks.is_empty()
+                    && log.is_none_or(|log| log.is_quiet(owned.clock()))
             })
     }
 }

@@ -335,6 +335,11 @@ impl PendingWrite {
         }
     }
 
+    /// Whether the level of the write lets it wait for the locks of transactions.
+    pub(crate) fn awaits_intents(&self, view: &ShardView, replicas: &[NodeId]) -> bool {
+        Quorum::new(view, Demand::of_write(&self.request), replicas).awaits_intents()
+    }
+
     /// The token of the write's key.
     pub(crate) fn token(&self) -> Token {
         self.request.op.key().expect("the request has a key").token
