@@ -37,6 +37,7 @@ use super::ring_failures::RingProbers;
 use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
 use super::spanning::SpanningClients;
+use super::spanning::cuts::{self, Cuts};
 use super::spanning::weak_writes::{self, WeakWriters};
 use super::subscribers::PubSub;
 use super::transactions::Transactions;
@@ -77,6 +78,7 @@ pub(super) struct Clients {
     pub(super) flooders: Flooders,
     pub(super) spanning: SpanningClients,
     pub(super) weak_writers: WeakWriters,
+    pub(super) cuts: Cuts,
     health_checks: HealthChecks,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
@@ -107,7 +109,9 @@ impl Clients {
         let flooders = after(&converters, extras.flooders.into());
         let spanning = after(&flooders, extras.spanning.into());
         let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
-        let health_checks = after(&weak, extras.health_checks.into());
+        let has_cuts = extras.spanning > 0 && !env.has_primary();
+        let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
+        let health_checks = after(&cuts, extras.health_checks.into());
         let consumers = after(&health_checks, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -137,6 +141,7 @@ impl Clients {
             flooders: Flooders::new(flooders),
             spanning: SpanningClients::new(spanning, &env.rng),
             weak_writers: WeakWriters::new(weak),
+            cuts: Cuts::new(cuts),
             health_checks: HealthChecks::new(health_checks),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
@@ -147,7 +152,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 16] = [
+        let all: [&mut dyn ClientFamily; 17] = [
             &mut self.races,
             &mut self.probers,
             &mut self.ring_probers,
@@ -161,6 +166,7 @@ impl Clients {
             &mut self.flooders,
             &mut self.spanning,
             &mut self.weak_writers,
+            &mut self.cuts,
             &mut self.health_checks,
             &mut self.consumers,
             &mut self.transactions,

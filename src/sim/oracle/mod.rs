@@ -67,6 +67,7 @@
 //! * SP1, SP2: transactions across partitions are strictly serializable, together with plain reads
 //!   and writes at `quorum`; a healthy and fast cluster fails none of them.
 //! * SP3, SP4: such a transaction undoes no write at `one`, and leaves no intent or decision.
+//! * SP5: a backup at a cut has each such transaction whole or not at all.
 //! * U1, U2: a subscriber gets only what was published, at most once; a message reaches as many
 //!   subscribers as `PUBLISH` reports, and in a healthy cluster all.
 //! * U3: a key with a TTL has only the keyspace events `set`, `expire` and `expired`, and in a

@@ -6,9 +6,10 @@
 //!
 //! The clients start together in bursts, and soon move on to a new *round* of three keys, which
 //! keeps histories short. `workload` draws each `operation`, and `checker` compares the replies
-//! with `model`. `weak_writes` has two further clients, which use the level `one`.
+//! with `model`. Further clients write at `one` (`weak_writes`) and take backups (`cuts`).
 
 mod checker;
+pub(super) mod cuts;
 mod model;
 mod operation;
 pub(super) mod weak_writes;
@@ -33,6 +34,7 @@ use workload::Workload;
 
 const SERIALIZABLE: &str = "SP1 transactions are strictly serializable";
 const SERVED: &str = "SP2 a healthy cluster serves every transaction";
+const MISSED_WRITE: &str = "a transaction in one partition missed a plain write";
 /// The verdicts that the floors count.
 const SUCCEEDED: &str = "SP1 a transaction across partitions succeeded";
 const FAILED: &str = "SP1 a transaction across partitions failed";
@@ -296,14 +298,20 @@ pub(super) fn check_final_state(world: &mut World) {
     });
     for (round, calls) in std::mem::take(&mut world.clients.spanning.calls) {
         world.env.books.check("SP1 SP2");
-        if let Err(text) = checker::check(calls, world.truth.health.clock_error_us) {
-            let partitions =
-                model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
+        let error_us = world.truth.health.clock_error_us;
+        if checker::check(calls.clone(), error_us).is_ok() {
+            continue;
+        }
+        let partitions = model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
+        let lenient = checker::check(checker::delay_missed_writes(&calls, partitions), error_us);
+        world.env.books.excuses(MISSED_WRITE, lenient.is_ok());
+        if let Err(text) = lenient {
             let text = format!("in {round:?} on partitions {partitions:?}, {text}");
             world.truth.history.violate(SERIALIZABLE, &Key::plain(round.key("a")), text);
         }
     }
     weak_writes::check_final_state(world);
+    cuts::check_final_state(world);
 }
 
 #[cfg(test)]

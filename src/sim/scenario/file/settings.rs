@@ -189,7 +189,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Further clients that race plain and log writes on the same keys (K1).
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
     // Further clients that run transactions across partitions beside plain requests on the same
-    // keys, joined by two that race them with writes at `one`. All wait for feature level 5.
+    // keys, joined by others that write at `one` and take backups. All wait for feature level 5.
     setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.log.extras.spanning)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
