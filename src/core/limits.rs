@@ -226,6 +226,9 @@ pub(crate) const PRE_READ_TIMEOUT_MS: u32 = 500;
 pub const CHANGE_TIMEOUT_MS: u32 = 10_000;
 /// Default timeout for verifying replicas, in milliseconds.
 pub const VERIFY_TIMEOUT_MS: u32 = 10_000;
+/// How long a Redis command waits for a node that has just started, or for a bucket whose policy is
+/// changing, in milliseconds. It is then refused with `UNAVAILABLE`.
+pub(crate) const COMMAND_HOLD_MS: u64 = 4_000;
 
 // # Protocol parsing
 

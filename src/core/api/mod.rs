@@ -5,6 +5,7 @@
 //! have been applied; read the key before writing it again).
 
 pub mod access;
+pub(crate) mod audience;
 mod bucket;
 mod cause;
 pub(crate) mod changes;
@@ -36,6 +37,7 @@ pub use access::session::{IN_SESSION, Session, SessionExt};
 pub use access::{
     Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
 };
+pub use audience::Port;
 pub use bucket::merge::Merge;
 pub use bucket::placed::PlacedBucket;
 pub use bucket::{

@@ -151,10 +151,6 @@ pub enum Notice {
         channel: Bytes,
         message: Bytes,
     },
-    /// Answer: the id of the master for Sentinel clients. It is never sent to another node.
-    NameMaster,
-    /// Announces a new master. It is never sent to another node.
-    SwitchMaster(Bytes),
     /// Answer: the filter of all subscriptions, on which this shard may rely for a while
     /// (`shard/features/redis/leases.rs`). From feature level 5 on.
     LeaseFilter {
@@ -237,7 +233,6 @@ impl Broadcast {
             }
             Notice::CountSubscribers(bytes)
             | Notice::LoadScript(bytes)
-            | Notice::SwitchMaster(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Notice::Subscribed { bits, .. } => size_of_val(bits.as_slice()),
@@ -246,7 +241,6 @@ impl Broadcast {
             | Notice::CountKeys(_)
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
-            | Notice::NameMaster
             | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()

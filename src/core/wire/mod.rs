@@ -21,7 +21,9 @@
 mod call;
 mod check;
 mod diagnostics;
+mod discovery;
 mod facts;
+mod hold;
 mod json;
 mod status;
 
@@ -47,7 +49,7 @@ pub use status::gauges::{Gauges, GaugesExt, Process};
 pub use status::health::Readiness;
 pub use status::sites::{SiteReport, SiteTraffic};
 
-use crate::api::{Access, AccessExt, Fault, Session, Tokens};
+use crate::api::{Access, AccessExt, Fault, Port, Session, Tokens};
 use crate::cluster::{LayoutExt, View};
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 pub use crate::redis::commands::released as commands;
@@ -56,6 +58,7 @@ use crate::time::Mono;
 use call::Answer;
 pub use call::{Call, detach, reply_bytes};
 pub use diagnostics::SlowLogSettings;
+pub use discovery::{Advertisement, Discovery, SentinelNews, SentinelWatch};
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Admitted, Pipeline, RequestSlot};
@@ -86,6 +89,7 @@ pub struct Connection {
     split: Option<Box<resp::Split>>,
     /// The chances to split that it will pass up.
     split_backoff: u8,
+    hold: hold::Hold,
 }
 
 #[derive(Debug)]
@@ -112,6 +116,7 @@ impl Connection {
             unblocked_at: Mono(0),
             split: None,
             split_backoff: 0,
+            hold: hold::Hold::default(),
         }
     }
 
@@ -137,6 +142,7 @@ impl Connection {
     pub fn use_view(&mut self, view: &View) {
         if let Some(layout) = view.layout.as_ref().filter(|layout| layout.epoch != self.epoch) {
             self.epoch = layout.epoch;
+            self.hold.is_ruled_out = false;
             self.session.is_standalone = layout.is_standalone();
             self.session.single_partition.clone_from(&layout.extension.partitioning.single);
             self.session.linearizable.clone_from(&layout.extension.linearizable);
@@ -234,13 +240,16 @@ impl Connection {
     /// The subscriptions that answers have confirmed or ended since the last call.
     pub fn take_subscription_changes(&mut self) -> Vec<Change> {
         let Codec::Resp(decoder) = &mut self.codec else { return Vec::new() };
-        decoder.take_subscription_changes()
+        let changes = decoder.take_subscription_changes();
+        // The shards have only the channels of applications.
+        if self.session.audience.port == Some(Port::Sentinel) { Vec::new() } else { changes }
     }
 
     /// Whether one of those changes would be a subscription.
     #[inline]
     pub fn has_new_subscription(&self) -> bool {
         matches!(&self.codec, Codec::Resp(decoder) if decoder.has_new_subscription())
+            && self.session.audience.port != Some(Port::Sentinel)
     }
 
     /// Appends a published message, between two answers. The scope is checked for each, because a
@@ -342,7 +351,7 @@ impl Connection {
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.
         if let (Codec::Resp(decoder), Answer::Resp(resp)) = (&mut self.codec, &mut answer) {
             decoder.on_answer((resp, consistency), &replies, facts.view.layout.as_deref());
-            if decoder.redirect((resp, slot), &replies, facts, out) {
+            if decoder.redirect((resp, slot), &replies, (facts, self.session.audience.port), out) {
                 answer = Answer::Silence;
             }
         }

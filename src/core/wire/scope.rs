@@ -126,7 +126,7 @@ fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Re
 fn check_notice(notice: &Notice, scope: &AccessScope) -> Result<(), Fault> {
     if let Notice::Publish { channel, .. } | Notice::CountSubscribers(channel) = notice {
         scope.check_channel(crate::redis::pubsub::shown(channel))
-    } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_) | Notice::NameMaster) {
+    } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_)) {
         Ok(())
     } else {
         Err(unknown_request())

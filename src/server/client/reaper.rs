@@ -69,6 +69,7 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
         // Publish memory use: disconnects may have been the thread's last activity.
         shell.publish_client_memory();
         shell.review_status();
+        shell.publish_sentinel_news();
         let mut stalled_clients = Vec::new();
         let mut rested = clock.mono();
         for slot in 0..shell.slots() {

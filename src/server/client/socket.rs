@@ -17,7 +17,9 @@ use peerage_core::api::Reply;
 use peerage_core::limits::PRESSURE_READ_BYTES;
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::Worker;
-use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, GaugesExt};
+use peerage_core::wire::{
+    self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, Discovery, GaugesExt,
+};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -102,11 +104,13 @@ impl Shell {
         };
         let plain = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let addrs = stream.peer_addr().map(plain).ok().zip(stream.local_addr().map(plain).ok());
+        let port = stream.local_addr().map_or(0, |local| local.port());
         let (reader, writer) = stream.into_split();
         let (slot, first_request) = self.slots.borrow_mut().take();
         let tokens = self.shared.security.tokens();
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         client.set_counters(Arc::clone(&self.requests));
+        client.codec.set_port(Discovery::of(&self.shared.stats.gauges).port_with(port));
         client.set_remote(addrs.map(|(remote, _)| remote));
         let socket = Rc::new(ClientSocket {
             connection,

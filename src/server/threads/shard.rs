@@ -26,7 +26,7 @@ use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker};
 use peerage_core::wire::stats::RequestCounters;
-use peerage_core::wire::{self, Facts, GaugesExt, Throttle};
+use peerage_core::wire::{self, Discovery, Facts, GaugesExt, SentinelWatch, Throttle};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
@@ -110,6 +110,7 @@ pub(crate) struct Shell {
     /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
     ended_waits: RefCell<BTreeSet<Ticket>>,
     pub(crate) subscriptions: RefCell<NewSubscriptions>,
+    pub(crate) sentinel: RefCell<SentinelWatch>,
     pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
@@ -164,6 +165,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         touched: RefCell::default(),
         ended_waits: RefCell::default(),
         subscriptions: RefCell::default(),
+        sentinel: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Rc::default(),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
@@ -313,7 +315,11 @@ impl Shell {
         let (shared, now) = (&self.shared, self.shared.clock.now());
         let worker = &mut self.shard_state.borrow_mut().worker;
         shared.health.on_alive(self.id, now.mono);
-        shared.health.set_status(self.id, &worker.review(now));
+        let status = worker.review(now);
+        shared.health.set_status(self.id, &status);
+        if status.has_database_0 {
+            Discovery::of(&shared.stats.gauges).own.leader = status.database_0_leader;
+        }
         if worker.deadline().is_some_and(|due| due <= now.mono) {
             shared.shards[usize::from(self.id.0)].ring();
         }
@@ -372,8 +378,11 @@ impl Shell {
                 worker.on_read(id, result);
             }
             Mail::View(view) => {
+                // A client may have been told of a master that no sweep has seen.
+                self.publish_sentinel_news();
                 *self.view.borrow_mut() = Arc::clone(&view);
                 self.inbox.borrow_mut().push_back(Input::View(view));
+                self.resume_held();
             }
             Mail::Clock(check) => worker.set_clock_check(check),
             Mail::ClockRange(range) => worker.report_clocks(range),

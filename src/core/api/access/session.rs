@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use crate::api::audience::Audience;
 use crate::api::{Access, Consistency, Level, PlacedBucket, WriteContext};
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
@@ -35,6 +36,7 @@ pub struct Session {
     pub(crate) linearizable: BTreeSet<BucketId>,
     /// Whether that layout's Redis mode is `standalone`.
     pub(crate) is_standalone: bool,
+    pub(crate) audience: Audience,
 }
 
 /// The contexts of recent plain reads, oldest first.
@@ -150,6 +152,7 @@ impl Session {
             waiting,
             single_partition,
             is_standalone: self.is_standalone,
+            audience: self.audience,
             ..Self::new(access)
         };
     }

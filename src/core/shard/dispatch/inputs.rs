@@ -17,7 +17,6 @@ use crate::shard::consensus::Consensus;
 use crate::shard::features::admin::verify_keys::listing;
 use crate::shard::features::admin::{explain, verify_clocks};
 use crate::shard::features::eviction::uses;
-use crate::shard::features::redis::sentinel;
 use crate::shard::features::search::feed;
 use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
@@ -81,7 +80,7 @@ impl Features {
             Input::Durable { upto } => cx.loopback.on_durable(upto),
             Input::View(view) => self.on_view(cx, before, &view),
             Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
-            Input::Sick(_) => sentinel::on_view(cx, &mut self.redis, &self.consensus),
+            Input::Sick(_) => {}
         }
         self.finish_step(cx);
     }
@@ -128,7 +127,6 @@ impl Features {
         if std::mem::take(&mut cx.partitions.has_unlocked) {
             self.release_held(cx);
         }
-        sentinel::follow_leader(cx, &mut self.redis, &self.consensus);
         self.run_evictor(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
@@ -482,7 +480,6 @@ impl Features {
         cx.partitions.expiring.resume();
         self.consensus.on_view(cx);
         self.reads.review(cx);
-        sentinel::on_view(cx, &mut self.redis, &self.consensus);
         for id in cx.operations.ids() {
             self.notify(cx, id, Event::ViewChange);
             self.consensus.client.start_submitted(cx);

@@ -8,6 +8,7 @@ mod control;
 mod decoder;
 mod keyspace;
 mod own;
+pub(super) mod own_slots;
 mod plan;
 mod pubsub;
 mod redirect;

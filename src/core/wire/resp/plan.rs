@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Version;
+use super::admin::sentinel;
 use super::answer::{Answer, Body};
 use super::pubsub::Subscriptions;
 use super::redirect::{self, Redirects};
@@ -123,6 +124,7 @@ impl Planner {
                 "ERR unknown command '{name}': Peerage does not have it"
             )));
         };
+        sentinel::on_command(command, &mut session.audience)?;
         if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
             let fault = not_supported(&command.name.to_ascii_uppercase(), why);
             if commands::is_unknown_to_redis(command) {
@@ -144,7 +146,7 @@ impl Planner {
             command.checked_subcommand(arguments)?;
         }
         if let Some(scope) = session.access.scope() {
-            let checked = super::scope::check(command, arguments, scope);
+            let checked = super::scope::check(command, arguments, scope, session.audience);
             checked.inspect_err(|_| self.transactions.on_forbidden(command))?;
         }
         self.redirects.knows_slots |=

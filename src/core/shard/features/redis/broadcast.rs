@@ -71,18 +71,6 @@ impl Redis {
             Notice::KeyEvent { about, channel, message } => {
                 self.subscriptions.publish(channel, message, Some(about)) as u64
             }
-            Notice::NameMaster => {
-                self.sentinel.is_used = true;
-                let id = self.sentinel.master.map(|node| Bytes::copy_from_slice(&node.0));
-                return Total::of_names(id.iter());
-            }
-            Notice::SwitchMaster(message) => {
-                let channel = Bytes::from_static(crate::redis::sentinel::SWITCH_MASTER);
-                if self.sentinel.is_used || self.subscriptions.count(&channel) > 0 {
-                    self.subscriptions.publish(&channel, message, None);
-                }
-                0
-            }
             Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
             Notice::LoadScript(source) => self.scripts.insert(source).into(),
             Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),

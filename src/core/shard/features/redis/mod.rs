@@ -6,7 +6,6 @@
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
-//! | `sentinel` | chooses the master that Sentinel clients are sent to |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
 mod blocking;
@@ -14,7 +13,6 @@ mod broadcast;
 mod filter;
 mod leases;
 mod scripts;
-pub(crate) mod sentinel;
 mod subscriptions;
 mod transaction;
 
@@ -36,20 +34,13 @@ pub(crate) struct Redis {
     pub(crate) shards: u16,
     pub(crate) subscriptions: Subscriptions,
     scripts: Scripts,
-    sentinel: sentinel::Sentinel,
     leases: leases::Leases,
 }
 
 impl Redis {
     pub(crate) fn new(shards: u16) -> Self {
         let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
-        Self {
-            shards,
-            subscriptions,
-            scripts,
-            sentinel: sentinel::Sentinel::default(),
-            leases: leases::Leases::default(),
-        }
+        Self { shards, subscriptions, scripts, leases: leases::Leases::default() }
     }
 
     /// Sets the size of the script cache, in bytes.

@@ -16,7 +16,7 @@ use super::answer::Body;
 use super::plan::Planner;
 use super::writer::Writer;
 use super::{Answer, ClientInfo, Version, protocol_error, pubsub};
-use crate::api::{Consistency, Fault, Session};
+use crate::api::{Consistency, Fault, Port, Session};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::{
@@ -24,7 +24,7 @@ use crate::limits::{
     UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
 };
 use crate::redis::Arguments;
-use crate::redis::pubsub::{Change, Delivery};
+use crate::redis::pubsub::{Change, Delivery, Topic};
 use crate::time::Mono;
 use crate::wire::call::{Call, Replies};
 use crate::wire::{Facts, check, sniff};
@@ -243,16 +243,20 @@ impl Decoder {
         &mut self,
         (answer, slot): (&Answer, Option<u16>),
         replies: &Replies,
-        facts: &Facts<'_>,
+        (facts, port): (&Facts<'_>, Option<Port>),
         out: &mut BytesMut,
     ) -> bool {
-        let moved = self.planner.redirects.moved(slot, replies, facts);
+        let moved = self.planner.redirects.moved(slot, replies, facts, port);
         moved.map(|line| Writer { out, version: answer.version }.error(&line)).is_some()
     }
 
     #[inline]
     pub(in crate::wire) fn has_new_subscription(&self) -> bool {
         self.planner.subscriptions.has_new()
+    }
+
+    pub(in crate::wire) fn topics(&self) -> impl Iterator<Item = &Topic> {
+        self.planner.subscriptions.topics.iter()
     }
 
     pub(in crate::wire) fn take_subscription_changes(&mut self) -> Vec<Change> {
