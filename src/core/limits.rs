@@ -512,6 +512,12 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
 pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// How long a transaction across partitions may wait for others, in milliseconds, unless its client
+/// chose a timeout. A large one gets up to 30 seconds more.
+pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
+/// Bytes of keys, values and pages that a transaction across partitions may read. The collections
+/// that it moves to another partition may have [`BATCH_BYTES_MAX`].
+pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// How long a transaction across partitions may take to lock its keys, in milliseconds. Then it
 /// starts again. A replica that has lost its data delays quorum writes that need it for as long.
 pub(crate) const PREPARE_MS_MAX: u64 = 3_000;

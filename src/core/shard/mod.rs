@@ -22,6 +22,7 @@ mod tests;
 mod view;
 
 pub use crate::seq::Seq;
+pub use calls::context::SpanningCounts;
 pub(crate) use consensus::HeldDecisions;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};

@@ -106,6 +106,7 @@ use crate::shard::replication::{AntiEntropy, ConsensusLogs};
 use crate::time::{Mono, earliest};
 use client::LogClient;
 pub(crate) use client::routing;
+pub(crate) use commands::answer_too_long;
 pub(crate) use decisions::HeldDecisions;
 use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};

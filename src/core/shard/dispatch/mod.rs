@@ -25,7 +25,7 @@ use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::calls::Operations;
-use crate::shard::calls::context::{Shared, TurnBudget};
+use crate::shard::calls::context::{Shared, SpanningCounts, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
 use crate::shard::calls::held::HeldRequests;
 use crate::shard::calls::latency::Latency;
@@ -113,6 +113,7 @@ impl Shard {
             repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
             turn_budget: TurnBudget::default(),
             counters: Counters::default(),
+            spanning: SpanningCounts::default(),
             non_replica_requests: 0,
         };
         let features = Features {
@@ -249,6 +250,11 @@ impl Shard {
     /// Number of batch logs on this shard, for batches in progress or awaiting replay.
     pub fn logged_batches(&self) -> usize {
         self.features.batch_logs.len()
+    }
+
+    /// Its counts of transactions across partitions since startup.
+    pub fn spanning_counts(&self) -> SpanningCounts {
+        self.shared.spanning
     }
 
     /// The number of intents that this shard stores.

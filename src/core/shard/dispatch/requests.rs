@@ -14,7 +14,7 @@ use crate::shard::features::admin::census;
 use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
 use crate::shard::features::eviction::levels;
-use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
+use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, SpanningOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::dedup::outcome::OutcomeOp;
@@ -74,6 +74,10 @@ impl Features {
                 routing::begin(cx, ticket, request, (path, begin_after_log))
             }
             Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
+            Path::Spanning => {
+                SpanningOp::begin(cx, Origin::Client(ticket), *request, Vec::new(), None);
+                Ok(())
+            }
             Path::ChangeFeed => self.observers.with(cx, |cx, it| {
                 let changes = Changes::of(&request.op).expect("the plan matched it").clone();
                 ChangesOp::begin(cx, &mut it.journal, ticket, changes, request.left_ms)

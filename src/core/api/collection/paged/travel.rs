@@ -42,6 +42,14 @@ impl PageWrites {
     }
 }
 
+impl Paged {
+    /// Changes the generation under which the pages of a stored collection are found.
+    pub(crate) fn set_generation(&mut self, generation: Generation) {
+        self.head.generation = generation;
+        self.payload = self.payload.is_some().then(|| self.head.encode());
+    }
+}
+
 /// As many of the `wanted` pages as fit a reply, and those of each head that commands are likely to
 /// need. A damaged page counts as absent, which its reader notices.
 pub(crate) fn pages_for_reader(

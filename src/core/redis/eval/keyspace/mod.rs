@@ -222,6 +222,11 @@ impl<'k> Keyspace<'k> {
         self.keys.iter().filter(move |(_, state)| matters(state)).map(|(key, _)| key)
     }
 
+    /// The keys at whose old state a command has looked.
+    pub(crate) fn read_keys(&self) -> impl Iterator<Item = &Key> {
+        self.keys.iter().filter(|(_, state)| state.was_read).map(|(key, _)| key)
+    }
+
     /// The messages to publish after the commit, with their channels.
     pub(crate) fn take_published(&mut self) -> Vec<(Bytes, Bytes)> {
         std::mem::take(&mut self.published)

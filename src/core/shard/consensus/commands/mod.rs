@@ -92,7 +92,7 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
 }
 
 /// The refusal of a read whose answer would be too long.
-pub(super) fn answer_too_long() -> Fault {
+pub(crate) fn answer_too_long() -> Fault {
     let text =
         format!("the answer would be longer than {ANSWER_BYTES_MAX} bytes; ask for fewer keys");
     Fault::BadRequest { text }
