@@ -158,6 +158,12 @@ pub const NAMES: &[&str] = &[
     "a pipelined command was refused behind a write of unknown outcome",
     // The log of a partition.
     "several requests shared a log entry",
+    "a leader read open intents from its ledger",
+    "a plain write came between a prepare and its lock",
+    "a replica applied an intent for its coordinator",
+    "a replica aborted a transaction across partitions",
+    "a command waited for a transaction across partitions",
+    "a transaction across partitions waited for its keys",
     "a watched key had changed",
     "a script waited for the next round to read its keys",
     "a blocked client was served",

@@ -10,6 +10,7 @@
 //! | `client/` | the coordinator: which requests use the log, and finding the leader |
 //! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
+//! | `intents/` | two-phase commit, for transactions across partitions |
 //! | `log/` | what every replica does: voting, following and failover |
 //! | `basis` | checking what a write in one round has read |
 //! | `absent`, `unchanged/` | deletes that need no entry; values that need not be sent |
@@ -72,6 +73,7 @@ mod decisions;
 mod env;
 mod fitness;
 mod inspect;
+mod intents;
 mod leader;
 mod log;
 mod nudges;
@@ -100,7 +102,7 @@ use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, refuse_message};
 use crate::shard::protocol::consensus::{Body, Done, Envelope};
-use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route, Seq};
+use crate::shard::protocol::{ACCEPTOR_BUCKET, LEDGER_BUCKET, Message, Nack, Route, Seq};
 use crate::shard::replica::{Doubt, Forwards, Partition};
 use crate::shard::replication::{AntiEntropy, ConsensusLogs};
 use crate::time::{Mono, earliest};
@@ -205,6 +207,7 @@ impl Consensus {
     /// A record has come from the disk.
     pub(crate) fn on_fetched(&mut self) {
         self.due.extend(mem::take(&mut self.stalled));
+        self.client.finisher.on_fetched();
     }
 
     /// The log of a partition, which runs in this turn.
@@ -267,6 +270,7 @@ impl Consensus {
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
+        self.client.finisher.on_timer(cx);
         self.client.stalls.on_timer(cx);
         self.client.nudges.request_barriers(cx);
         self.snapshots.expire(cx.now.mono);
@@ -283,6 +287,9 @@ impl Consensus {
         let owned: Vec<_> = cx.partitions.iter().map(|it| (it.id(), it.is_rebuilding())).collect();
         for (partition, is_rebuilding) in owned {
             let Some(quorums) = log_quorums(cx, partition) else { continue };
+            if cx.table.count(partition, LEDGER_BUCKET) > 0 {
+                self.client.finisher.watch(partition, cx.now.mono);
+            }
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
             if is_unread

@@ -9,6 +9,7 @@ mod directory;
 mod pages;
 mod parts;
 mod round_ids;
+mod staged;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -26,6 +27,7 @@ pub(super) use directory::{OWNERS_MAX, Swept, has_checked, run_sweep};
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
 pub(super) use round_ids::RoundIds;
+pub(super) use staged::Staged;
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};
 

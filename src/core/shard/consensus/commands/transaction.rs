@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::workspace::{Effects, Workspace};
 use crate::api::Reply;
 use crate::api::collection::paged::PageSource;
-use crate::api::transaction::{Transaction, absent_at};
-use crate::causality::{Dot, Object};
+use crate::api::transaction::Transaction;
+use crate::causality::Object;
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
@@ -26,15 +26,7 @@ pub(crate) fn run(
     transaction: &mut Transaction,
     environment: &mut Option<Environment>,
 ) -> Result<Reply, Stop> {
-    let has_changed = |(key, seen): &(Key, Vec<Dot>)| {
-        if let Some(position) = absent_at(seen) {
-            // WATCH has deleted what had expired, so even an expired value is new.
-            return !workspace.object(key).entries.is_empty()
-                || workspace.deletions.may_include(key.token, position);
-        }
-        !super::read(workspace, key).siblings.iter().map(|entry| &entry.dot).eq(seen)
-    };
-    if transaction.watched.iter().any(has_changed) {
+    if transaction.watched.iter().any(|(key, seen)| workspace.has_changed(key, seen)) {
         sometimes!("a watched key had changed");
         return Ok(Evaluated::of(Value::NullArray).into_reply());
     }
@@ -50,7 +42,8 @@ pub(crate) fn run(
     let undeclared = &mut |key: &Key| {
         // The key is a slice of its command, which may be long.
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
-        let read = if workspace.is_written(&key) { None } else { Some(read_late(&key)?) };
+        let is_at_hand = workspace.is_written(&key) && !workspace.locked.contains(&key.token);
+        let read = if is_at_hand { None } else { Some(read_late(&key)?) };
         let stored =
             workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);
         late.push((key.clone(), read));

@@ -22,7 +22,8 @@ use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
+use crate::shard::consensus::intents::{Intents, StepRun};
+use crate::shard::consensus::leader::requests::{BlockedClients, Requests, Waiter};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::page_cache::Position;
 use crate::shard::consensus::pages::{ColdPages, Pages};
@@ -31,6 +32,7 @@ use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
     Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
+use crate::shard::protocol::steps::{Action, Step, StepReply, spanning_reply};
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
@@ -136,7 +138,7 @@ impl<'a> Evaluation<'a> {
         env: &mut Env<'_, '_>,
         Waiter { job, environment, caller, pages, .. }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
-        blocked: &mut BlockedClients,
+        Requests { blocked, intents, .. }: &mut Requests,
     ) -> Result<Option<Reply>, Fault> {
         if let Some(ids) = &mut self.workspace.round {
             ids.begin_command(job.task.keys());
@@ -154,8 +156,11 @@ impl<'a> Evaluation<'a> {
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
-            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), corrupt)),
-            Task::Step(_) => return Err(Fault::TimedOut),
+            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), (corrupt, intents))),
+            Task::Step(step) => {
+                let from = (caller.node, job.is_retry);
+                return self.run_step(env, (step, pages), from, (corrupt, intents, blocked));
+            }
             Task::Barrier => return Ok(Some(Reply::Count(0))),
         };
         env.cx.view.check_command_placement(command)?;
@@ -166,10 +171,14 @@ impl<'a> Evaluation<'a> {
         let mut reply = if let Command::Transaction(transaction) = command {
             transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
-            let Some(reply) = self.run_transaction(env, transaction, (environment, pages)) else {
-                return Ok(None);
-            };
-            reply
+            match self.run_transaction(env, transaction, (environment, pages), intents) {
+                // The result of a client's id is that of the run across partitions.
+                Some(spanning @ Reply::Page(_)) if job.id.is_some_and(|id| id.is_given()) => {
+                    return Ok(Some(spanning));
+                }
+                Some(reply) => reply,
+                None => return Ok(None),
+            }
         } else if let Some(result) = self.run_on_pages(env, command, pages) {
             match result {
                 Ok(reply) => reply,
@@ -194,9 +203,7 @@ impl<'a> Evaluation<'a> {
         if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
             blocked.register(caller.node, registration, env.now());
         } else if !blocked.is_empty() && reply.has_written() {
-            for key in command.keys().filter(|key| self.workspace.is_written(key)) {
-                blocked.on_write(key.token, self.workspace.poppable(key), env.now());
-            }
+            self.wake_for_writes(env, command.keys(), blocked);
         }
         if !is_blind {
             let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
@@ -207,6 +214,50 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Runs a step of a transaction across partitions.
+    #[inline(never)]
+    fn run_step(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        (step, pages): (&mut Step, &mut ColdPages),
+        (coordinator, is_repeated): (NodeId, bool),
+        (corrupt, intents, blocked): (&BTreeSet<Key>, &mut Intents, &mut BlockedClients),
+    ) -> Result<Option<Reply>, Fault> {
+        let Self { workspace, results, seen, .. } = self;
+        let before = workspace.last();
+        let run = StepRun {
+            env,
+            intents,
+            workspace,
+            results,
+            pages,
+            seen,
+            corrupt,
+            coordinator,
+            is_repeated,
+        };
+        let reply = run.run(step)?;
+        if self.workspace.last() != before {
+            self.wake_for_writes(env, step.keys.iter(), blocked);
+        } else if let (Action::Validate(_), Some(StepReply::Done(_))) = (&step.action, &reply)
+            && let Some(registration) = &step.registration
+        {
+            blocked.register(coordinator, registration, env.now());
+        }
+        Ok(reply.map(StepReply::into_reply))
+    }
+
+    fn wake_for_writes<'k>(
+        &self,
+        env: &Env<'_, '_>,
+        keys: impl Iterator<Item = &'k Key>,
+        blocked: &mut BlockedClients,
+    ) {
+        for key in keys.filter(|key| self.workspace.is_written(key)) {
+            blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+        }
     }
 
     /// The reply to a request from `node` that need not be evaluated.
@@ -279,6 +330,7 @@ impl<'a> Evaluation<'a> {
         env: &mut Env<'_, '_>,
         transaction: &mut Transaction,
         (environment, pages): (&mut Option<Environment>, &mut ColdPages),
+        intents: &Intents,
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
         let is_ordered = transaction.keys.iter().all(|key| view.orders_writes(key));
@@ -291,7 +343,8 @@ impl<'a> Evaluation<'a> {
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && view.orders_writes(key) >= is_ordered
-                && self.late_bytes <= Some(LOG_SLOT_BYTES);
+                && self.late_bytes <= Some(LOG_SLOT_BYTES)
+                && (intents.is_idle() || !intents.is_taken(key.token));
             if may_read && planted(ExtraBug::ScriptKeyNotRead) {
                 return Some(Object::default());
             }
@@ -318,6 +371,12 @@ impl<'a> Evaluation<'a> {
             // Waiting for the disk is not the script's work, and takes time.
             Err(Stop::Cold) => *environment = None,
             Err(Stop::Unlisted) => transaction.needs_listing = true,
+            Err(Stop::Missing(keys))
+                if keys[0].token.partition(quorums.partitions) != partition
+                    && view.has_level_5() =>
+            {
+                return Some(spanning_reply(transaction.keys.iter().cloned().chain(keys)));
+            }
             Err(Stop::Missing(keys)) => {
                 if let Err(fault) = add_missing_keys(transaction, keys, quorums.partitions) {
                     return Some(Reply::Fault(fault));
@@ -337,20 +396,22 @@ impl<'a> Evaluation<'a> {
         &mut self,
         env: &mut Env<'_, '_>,
         (sweep, pages): (&mut Sweep, &mut ColdPages),
-        corrupt: &BTreeSet<Key>,
+        (corrupt, intents): (&BTreeSet<Key>, &Intents),
     ) -> Option<Reply> {
+        // An intent may yet give the pages of its keys a new head.
+        let is_skipped = |key: &Key| corrupt.contains(key) || intents.is_locked(key.token, None);
         let view = env.cx.view;
         let store = &mut |id| env.read_page(pages, id);
         let mut swept =
-            commands::run_sweep(sweep, &mut self.workspace, store, |key| corrupt.contains(key))
-                .ok()??;
-        for key in sweep.keys.iter().filter(|key| !corrupt.contains(key)) {
+            commands::run_sweep(sweep, &mut self.workspace, store, is_skipped).ok()??;
+        for key in sweep.keys.iter().filter(|key| !is_skipped(key) && !intents.is_taken(key.token))
+        {
             self.workspace.meets_plain_writes = view.orders_writes(key);
             swept.found_garbage =
                 swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
         }
         if swept.found_garbage {
-            let checked = sweep.keys.iter().filter(|key| !corrupt.contains(key));
+            let checked = sweep.keys.iter().filter(|key| !is_skipped(key));
             checked.for_each(|key| self.seen.insert(key.clone(), ()));
         }
         Some(swept.into_reply())
@@ -361,6 +422,7 @@ impl<'a> Evaluation<'a> {
         self,
         env: &mut Env<'_, '_>,
         id: EntryId,
+        intents: &mut Intents,
     ) -> (Option<Arc<LogEntry>>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
         for key in seen.keys() {
@@ -372,6 +434,9 @@ impl<'a> Evaluation<'a> {
         if !self.page_records.is_empty() {
             let records = self.page_records.into_iter().map(|(id, it)| (env.page_key(id), it));
             workspace.write_pages(records, &env.unread_page());
+        }
+        if intents.has_changed() {
+            intents.write(env, &mut workspace);
         }
         let is_empty = workspace.last() == head.last && results.is_empty();
         if env.has_snapshots() {
