@@ -9,7 +9,7 @@
 //! Below feature level 5 the keys must share a log, and only a `MULTI` is isolated in an ordinary
 //! bucket. A convergent bucket has no log.
 
-use super::{Call, Many, One, Work};
+use super::{Call, FollowUp, Many, One, Work};
 use crate::api::{Command, Consistency, Mode, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
@@ -20,7 +20,7 @@ impl Call {
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
     pub(in crate::wire) fn fit_to(&mut self, layout: &Layout) {
         if let [Request { op: Op::Explain { key }, .. }] = self.requests() {
-            self.explains_parts = layout.is_convergent(key.bucket);
+            self.explain = FollowUp::of(layout, key);
         }
         let Work::Many(many) = &mut self.work else { return };
         many.partitions = layout.partitions;

@@ -4,6 +4,7 @@
 //! came with its request. An MGET makes one request per key; KEYS requests the next page when the
 //! previous one has arrived.
 
+mod explain;
 pub(super) mod flush;
 mod isolation;
 mod length;
@@ -21,13 +22,11 @@ use super::diagnostics::{Excerpt, Timeline};
 use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
-use crate::api::collection::{self, Kind};
-use crate::api::convergent::entries::is_merged;
 use crate::api::{
-    Access, AccessExt, Attempt, Command, Consistency, Explained, Fate, Fault, Mode, Op, Page, Read,
-    Reply, Request, RequestId, Scan, Transaction,
+    Access, AccessExt, Attempt, Command, Consistency, Fault, Mode, Op, Page, Read, Reply, Request,
+    RequestId, Scan, Transaction,
 };
-use crate::causality::{ActorExt, Entry};
+use crate::causality::Entry;
 use crate::cluster::Layout;
 use crate::hash::{self, BucketId, Key, Token};
 use crate::limits::{
@@ -38,6 +37,8 @@ use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
 use crate::redis::{Evaluated, Value, aborted};
 use crate::time::{Mono, Now};
+use explain::FollowUp;
+pub(super) use explain::{Contents, explanation};
 use flush::Flush;
 use pages::{Evaluation, PageReads, Shown};
 use witness::Asked;
@@ -56,8 +57,7 @@ pub struct Call {
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
-    /// Whether it explains a key of a convergent bucket.
-    explains_parts: bool,
+    explain: FollowUp,
     /// Whether its client lets it overtake commands on other keys in a linearizable bucket.
     pub(super) waives_order: bool,
     /// The Redis command behind a request that is no transaction, in a linearizable bucket.
@@ -102,15 +102,6 @@ pub(super) enum Replies {
     /// The result of a transaction that only reads.
     Evaluated(Box<Value>),
     Walked(Box<Walked>),
-}
-
-/// What an explained key holds.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Contents {
-    /// The type and the length of the winner, if that is a collection.
-    pub(super) members: Option<(Kind, usize)>,
-    /// Whether its versions are the parts of one convergent value.
-    pub(super) is_merged: bool,
 }
 
 /// The result of a multi-page scan of the ring.
@@ -192,7 +183,7 @@ impl Call {
             is_interrupted: false,
             closes: false,
             has_empty_pattern: false,
-            explains_parts: false,
+            explain: FollowUp::default(),
             waives_order: false,
             original: None,
             scope: None,
@@ -490,7 +481,7 @@ impl Call {
                     return reply_bytes(&given);
                 }
                 let given = if self.is_interrupted { interrupted(given) } else { given };
-                match Many::after_explain(given, self.explains_parts) {
+                match self.explain.after(given) {
                     Ok(many) => self.work = Work::Many(many),
                     Err(given) => *one = One::Has(given),
                 }
@@ -732,18 +723,6 @@ impl Many {
         }
     }
 
-    /// Follows an EXPLAIN with a read if the key may be a collection: the log wrote it, or it
-    /// `has_parts`. Any other reply is handed back.
-    fn after_explain(reply: Box<Reply>, has_parts: bool) -> Result<Box<Self>, Box<Reply>> {
-        let Reply::Explained(explained) = &*reply else { return Err(reply) };
-        if !has_parts && !explained.versions().iter().any(|version| version.dot.actor.is_log()) {
-            return Err(reply);
-        }
-        let get = Request::new(Op::Get { key: explained.key.clone() });
-        let requests = vec![Request { level: Consistency::One, ..get }];
-        Ok(Box::new(Self { sent: 1, ..Self::new(requests, vec![Some(*reply), None], 1) }))
-    }
-
     fn on_reply(&mut self, slot: u32, mut reply: Reply) -> usize {
         let freed_bytes = self.reduce_to_length(&mut reply);
         let place = usize::try_from(slot).ok().and_then(|slot| self.replies.get_mut(slot));
@@ -777,19 +756,6 @@ impl Many {
             .map(|reply| reply.expect("a ready call has all of its replies"))
             .collect()
     }
-}
-
-/// The explanation among the replies to an EXPLAIN, with what a read has found of its key.
-pub(super) fn explanation(replies: &[Reply]) -> Option<(&Explained, Contents)> {
-    let [Reply::Explained(explained), read] = replies else { return None };
-    let Reply::Read(read) = read else { return Some((explained, Contents::default())) };
-    let merged = read.siblings.first().filter(|entry| is_merged(entry));
-    let entry = merged.or_else(|| {
-        let winner = explained.versions().into_iter().find(|it| it.fate == Fate::Shown)?;
-        read.siblings.iter().find(|entry| entry.dot == winner.dot)
-    });
-    let members = entry.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)));
-    Some((explained, Contents { members, is_merged: merged.is_some() }))
 }
 
 impl Walk {

@@ -526,7 +526,8 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn explained(&mut self, explained: &Explained, Contents { members, is_merged }: Contents) {
+    fn explained(&mut self, explained: &Explained, contents: Contents) {
+        let Contents { members, is_merged, intent } = contents;
         self.base64 |= !is_text(&explained.key.bytes);
         self.raw(r#"{"ok":true,"key":"#);
         self.bytes(&explained.key.bytes);
@@ -554,6 +555,16 @@ impl Writer<'_> {
             put_string(self.out, kind.name());
             self.raw(r#","length":"#);
             put_length(self.out, length);
+        }
+        if let Some(fields) = intent {
+            self.raw(r#","intent":{"#);
+            for (index, (name, number)) in fields.into_iter().enumerate() {
+                self.comma(index);
+                put_string(self.out, name);
+                self.raw(":");
+                put_decimal(self.out, number);
+            }
+            self.raw("}");
         }
         self.close();
     }
