@@ -59,8 +59,8 @@ pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, prin
 pub(crate) use request::is_default_timeout;
 pub use request::{Request, Variation};
 pub use search::{Search, Searched};
-pub(crate) use snapshot::SnapshotAction;
-pub use snapshot::SnapshotRequest;
+pub use snapshot::{CutQuestion, SnapshotRequest};
+pub(crate) use snapshot::{CutStep, SnapshotAction};
 pub use transaction::{Broadcast, BroadcastExt, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 

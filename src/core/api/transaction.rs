@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::scope::AccessScope;
 use super::collection::Kind;
-use super::{PlacedBucket, Read};
+use super::{CutQuestion, PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
@@ -162,6 +162,8 @@ pub enum Notice {
         node: NodeId,
         bits: Vec<u16>,
     },
+    /// Answer: the ids of snapshots. It is the only notice of its broadcast. From feature level 5.
+    Cut(CutQuestion),
 }
 
 impl Transaction {
@@ -241,6 +243,7 @@ impl Broadcast {
             | Notice::CountKeys(_)
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
+            | Notice::Cut(_)
             | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()

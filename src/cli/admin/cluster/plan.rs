@@ -8,6 +8,8 @@ use peerage_core::cluster::ring::SitePlan;
 use serde::Deserialize;
 
 use super::progress::counted_copies;
+use crate::cli::admin::ledgers;
+use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
@@ -26,6 +28,10 @@ pub(super) struct Plan {
     #[serde(default)]
     pub(super) sites: Vec<SitePlan>,
     warnings: Vec<String>,
+    #[serde(default)]
+    partitions_lost: u64,
+    #[serde(default)]
+    partitions_at_risk: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -43,6 +49,15 @@ impl Plan {
     pub(super) fn of(answer: &Answer) -> Result<Self, Failure> {
         let text = answer.raw("plan").map_or("null", |raw| raw.get());
         serde_json::from_str(text).map_err(|error| Failure::unreadable(error.to_string()))
+    }
+
+    /// Names the unfinished transactions across partitions, if the change loses data.
+    pub(super) fn warn_of_transactions(&mut self, client: &mut Client) -> Result<(), Failure> {
+        if self.partitions_lost + self.partitions_at_risk > 0 {
+            let warning = |it| format!("{it} is unfinished, and may be left half applied");
+            self.warnings.extend(ledgers::open(client)?.into_iter().map(warning));
+        }
+        Ok(())
     }
 
     pub(super) fn show(&self, out: &mut impl Write) -> io::Result<()> {

@@ -178,10 +178,11 @@ pub(crate) fn build_job(
     {
         return Err(needs_level(String::from("a collection in parts"), 3));
     }
-    if matches!(&request.op, Op::Conditional(it) if matches!(**it, Command::Snapshot(_)))
-        && !cx.view.has_level_4()
+    if let Op::Conditional(command) = &request.op
+        && let Command::Snapshot(snapshot) = &**command
+        && snapshot.feature_level() > layout.feature_level
     {
-        return Err(needs_level(String::from("a snapshot"), 4));
+        return Err(needs_level(String::from("a snapshot"), snapshot.feature_level()));
     }
     let assigns_ids = layout.has_level_3();
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));

@@ -13,6 +13,7 @@ pub(crate) mod order;
 mod pace;
 pub(crate) mod parked;
 mod patience;
+mod pause;
 mod timestamps;
 
 pub(crate) use collector::{Call, CallState, Collector, Remedy};

@@ -19,7 +19,7 @@
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `page_cache` | the decoded pages that leaders keep between rounds |
-//! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
+//! | `snapshots/`, `undo` | what the log has replaced during a backup; and during a catch-up |
 //! | `stalls` | finding the logs that do not answer, for health checks |
 //! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
@@ -144,7 +144,7 @@ pub(crate) struct Consensus {
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
     next_eviction: Option<Mono>,
-    snapshots: Snapshots,
+    pub(crate) snapshots: Snapshots,
     pub(crate) page_cache: page_cache::PageCache,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,

@@ -10,9 +10,9 @@ use crate::redis::{Evaluated, Refusal, Value};
 use crate::shard::calls::{Context, Queue, Waiting};
 use crate::shard::consensus::routing;
 use crate::shard::features::admin::buckets::DefineOp;
-use crate::shard::features::admin::census;
 use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
+use crate::shard::features::admin::{census, cut};
 use crate::shard::features::eviction::levels;
 use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, SpanningOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
@@ -73,6 +73,12 @@ impl Features {
             path @ (Path::Log | Path::LogOrPlain | Path::PlainAfterLog) => {
                 routing::begin(cx, ticket, request, (path, begin_after_log))
             }
+            Path::Redis if let Some(asked) = cut::asked(&request) => cut::begin(
+                cx,
+                (&mut self.consensus, &mut self.redis),
+                Origin::Client(ticket),
+                asked,
+            ),
             Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
             Path::Spanning => {
                 SpanningOp::begin(cx, Origin::Client(ticket), *request, Vec::new(), None);
@@ -136,6 +142,10 @@ impl Features {
             }
             op if ConvergentWrite::of(op).is_some() => {
                 lead_forwarded(cx, origin, partition, &mut request)
+            }
+            _ if let Some(asked) = cut::asked(&request) => {
+                cut::begin(cx, (&mut self.consensus, &mut self.redis), origin, asked)
+                    .map(|()| Admission::Done)
             }
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);

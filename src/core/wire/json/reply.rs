@@ -8,6 +8,7 @@
 
 mod changes;
 mod conditional;
+mod ledger;
 mod parts;
 mod siblings;
 mod snapshot;
@@ -86,8 +87,9 @@ pub(super) enum Body {
     PageWithSiblings,
     Changes,
     Part,
-    /// The id of a snapshot.
+    /// The id of a snapshot, or those of several.
     Snapshot,
+    Ledger,
     /// What keys held when a snapshot was opened.
     FormerValues,
     Explain,
@@ -246,6 +248,7 @@ impl Writer<'_> {
             | Body::Sizes
             | Body::Part
             | Body::Snapshot
+            | Body::Ledger
             | Body::FormerValues
             | Body::Explain
             | Body::Verified { .. }
@@ -266,6 +269,8 @@ impl Writer<'_> {
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
+            (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
+            (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {

@@ -78,8 +78,8 @@ impl Redis {
                 self.scripts.clear();
                 0
             }
-            // `census::answer` answers it.
-            Notice::Census { .. } => 0,
+            // `census::answer` and `cut::begin` answer these.
+            Notice::Census { .. } | Notice::Cut(_) => 0,
             Notice::CountKeys(bucket) => {
                 count_live(cx, *bucket, |table, id, it| table.count(id, it))
             }
@@ -201,6 +201,18 @@ impl BroadcastOp {
         sums: [i64; 3],
     ) -> Result<(), Fault> {
         Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
+    }
+
+    /// The same if its one answer is a set of names.
+    pub(crate) fn begin_with_names(
+        cx: &mut Context<'_>,
+        (redis, origin): (&mut Redis, Origin),
+        broadcast: &Broadcast,
+        left_ms: u32,
+        names: &[Bytes],
+    ) -> Result<(), Fault> {
+        let total = Total::of_names(names.iter());
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| vec![total])
     }
 
     /// Passes a broadcast on. `answer` gives this shard's own answers.

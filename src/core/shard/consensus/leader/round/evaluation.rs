@@ -435,7 +435,8 @@ impl<'a> Evaluation<'a> {
             let records = self.page_records.into_iter().map(|(id, it)| (env.page_key(id), it));
             workspace.write_pages(records, &env.unread_page());
         }
-        if intents.has_changed() {
+        let changes_ledger = intents.has_changed();
+        if changes_ledger {
             intents.write(env, &mut workspace);
         }
         let is_empty = workspace.last() == head.last && results.is_empty();
@@ -444,6 +445,8 @@ impl<'a> Evaluation<'a> {
             let (replaced, bytes_max) =
                 (workspace.replaced.take().unwrap_or_default(), env.cx.memory.snapshot_bytes());
             env.snapshots.end_round(env.partition, position, &replaced, bytes_max);
+            let settled = (!intents.has_open()).then_some(position.0);
+            env.snapshots.note_intents(env.partition, settled, changes_ledger);
         }
         let ballot = self.ballot;
         if is_empty {

@@ -7,6 +7,8 @@
 //! Invariant: a snapshot has seen every entry since it was opened, or it is dropped. Writers never
 //! fail for it: one that outgrows its memory fails instead.
 
+mod cut;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -22,13 +24,14 @@ use crate::redis::aborted;
 use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::consensus::{EntryId, payload_bytes};
 use crate::time::Mono;
+pub(super) use cut::Member;
 
 /// The memory that a kept key or page takes besides its name and contents, in bytes.
 const KEY_OVERHEAD_BYTES: usize = 400;
 const PAGE_OVERHEAD_BYTES: usize = 100;
 
 #[derive(Debug, Default)]
-pub(super) struct Snapshots {
+pub(crate) struct Snapshots {
     open: BTreeMap<PartitionId, Vec<Snapshot>>,
     bytes: usize,
     /// No snapshot expires before this time.
@@ -39,6 +42,8 @@ pub(super) struct Snapshots {
 #[derive(Debug)]
 pub(super) enum Extent {
     All,
+    /// All keys, as a part of a cut.
+    Cut(Member),
     Bucket(BucketId),
     /// With its large collection, if it had one. The snapshot keeps no other pages.
     Key(Key, Option<Generation>),
@@ -197,6 +202,7 @@ impl Snapshot {
     fn covers(&self, key: &Key) -> bool {
         match &self.extent {
             Extent::All => true,
+            Extent::Cut(_) => !key.bucket.is_internal(),
             Extent::Bucket(bucket) => key.bucket == *bucket,
             Extent::Key(own, _) => key == own,
         }
