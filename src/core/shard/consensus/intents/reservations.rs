@@ -14,12 +14,14 @@ use crate::api::transaction::Arrival;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::shard::protocol::steps::AttemptId;
-use crate::time::{Hlc, Mono};
+use crate::time::Mono;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     by_age: BTreeMap<Arrival, (Claim, Vec<Token>)>,
     by_key: BTreeMap<(Token, Arrival), Holder>,
+    /// The number of commands that have taken a place.
+    commands: u64,
     /// Whether a key may have become free.
     pub(crate) has_news: bool,
 }
@@ -51,10 +53,17 @@ impl Reservations {
         self.by_age.contains_key(&age)
     }
 
-    /// A time after that of every reservation, even if a coordinator's clock is ahead of `now`.
-    pub(crate) fn next_time(&self, now: Hlc) -> Hlc {
-        let last = self.by_age.last_key_value().map_or(0, |(age, _)| age.time.0);
-        now.max(Hlc(last.saturating_add(1)))
+    /// A place just behind the first transaction in line for each of these keys. A command takes
+    /// only one round, and its timeout would not outlast a long line.
+    pub(crate) fn age_for_command(&mut self, tokens: impl Iterator<Item = Token>) -> Arrival {
+        let first_in_line = |token: Token| {
+            let mut line = self.by_key.range((token, Arrival::FIRST)..=(token, Arrival::LAST));
+            line.find(|(_, holder)| **holder != Holder::Command).map(|(place, _)| place.1)
+        };
+        let ahead = tokens.filter_map(first_in_line).max().unwrap_or(Arrival::FIRST);
+        self.commands += 1;
+        // The serials of transactions are random, and so far apart.
+        Arrival { serial: ahead.serial.wrapping_add(self.commands), ..ahead }
     }
 
     /// Makes or renews a reservation, and adds keys to it.

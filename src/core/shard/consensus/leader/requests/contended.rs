@@ -59,9 +59,8 @@ impl Requests {
         sometimes!("a transaction across partitions waited for its keys", !is_command);
         if is_command {
             let caller = waiter.caller;
-            let age = self.age_of(&waiter).unwrap_or_else(|| Arrival {
-                time: self.intents.reservations.next_time(env.cx.timestamp()),
-                serial: caller.call.0,
+            let age = self.age_of(&waiter).unwrap_or_else(|| {
+                self.intents.reservations.age_for_command(tokens(&waiter.job.task))
             });
             self.contended.places.insert(name_of(caller), age);
             let until = env.now().plus_ms(wait_ms(&waiter) + return_ms(env));
