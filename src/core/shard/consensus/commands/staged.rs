@@ -12,7 +12,7 @@ use super::directory::Directory;
 use super::workspace::{Effects, Workspace};
 use crate::api::Fault;
 use crate::api::collection::Kind;
-use crate::api::collection::paged::{Head, Miss, PageSource, PageWrites, StoredPage};
+use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
 use crate::api::transaction::absent_at;
 use crate::causality::{ActorExt, Dot, Object, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
@@ -41,6 +41,8 @@ pub(crate) struct Staged {
 pub(crate) struct StagedWrite {
     pub(crate) key: Key,
     pub(crate) object: Object,
+    /// The pages of its value. They need an owner even if the value has expired already.
+    generation: Option<Generation>,
     /// Until this time, only a delete can remove the value that the transaction has read. It is 0
     /// if the write does not depend on a value, or is a sibling of concurrent deletes.
     basis_lasts_until_ms: u64,
@@ -107,13 +109,18 @@ impl Workspace {
             let basis = self.value(&key).filter(|_| is_ordered && !is_blind);
             let basis_lasts_until_ms =
                 basis.map_or(0, |it| if it.expiry_ms == 0 { u64::MAX } else { it.expiry_ms });
+            let generation = if let Effect::Store { kind, payload, .. } = &effect {
+                Head::decode(*kind, payload).map(|head| head.generation)
+            } else {
+                None
+            };
             let mut draft = self.draft_of(&key);
             draft.meets_plain_writes = is_ordered;
             draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
             let object = draft.object(&key).clone();
-            writes.push(StagedWrite { key, object, basis_lasts_until_ms });
+            writes.push(StagedWrite { key, object, generation, basis_lasts_until_ms });
         }
         Ok(Staged {
             versions: self.digest_versions(&step.keys),
@@ -142,7 +149,7 @@ impl Workspace {
         corrupt: &BTreeSet<Key>,
     ) -> Result<Vec<(PartitionId, Dot)>, Miss> {
         let new_owner = |write: &StagedWrite| {
-            let generation = Head::of(write.object.entries.first()?)?.generation;
+            let generation = write.generation?;
             let old = self.value(&write.key).and_then(Head::of);
             old.is_none_or(|it| it.generation != generation)
                 .then(|| (generation, write.key.clone()))
@@ -156,7 +163,7 @@ impl Workspace {
     }
 
     fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {
-        let StagedWrite { key, mut object, basis_lasts_until_ms } = write;
+        let StagedWrite { key, mut object, basis_lasts_until_ms, .. } = write;
         let (current, had_value) = (self.object(&key).clone(), self.value(&key).is_some());
         // A replica that had not heard of the intent has taken a delete at `one` or `local`.
         if current.entries.is_empty()

@@ -271,7 +271,8 @@ fn a_request_id_takes_effect_once_and_has_its_outcome_under_every_key() {
     let first = Attempt { request, ..Attempt::read(world, born(1)) };
     assert!(first.prepare(world, "10") && is_done(&first.commit(world)));
     for key in [counter(), home_key()] {
-        let reply = world.call(0, Request::new(Op::Outcome { id, key }));
+        let reply =
+            world.call(0, Request { left_ms: TIMEOUT_MS, ..Request::new(Op::Outcome { id, key }) });
         assert!(matches!(&reply, Reply::Outcome(it) if it.known == Known::Applied), "{reply:?}");
     }
     let retry = Attempt { request, ..Attempt::read(world, born(2)) };

@@ -148,15 +148,16 @@ fn interim_answer(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Done> {
     let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
     if waiter.job.task.step().is_some() {
         let queued = || Done::Reply(Box::new(StepReply::Queued.into_reply()));
-        (is_due || caller.deadline <= now).then(queued)
-    } else if caller.deadline <= now || is_due && caller.deadline <= now.plus_ms(return_ms(env)) {
+        (is_due || caller.deadline <= now.plus_ms(POLL_MS)).then(queued)
+    } else if caller.deadline <= now.plus_ms(POLL_MS) {
         let detail = String::from(
             "a key is in use by unfinished transactions across partitions; nothing was applied; \
              retry",
         );
         Some(Done::Refused(Fault::Unavailable { needed: 1, answered: 0, detail }))
     } else {
-        is_due.then_some(Done::Elsewhere(Some(env.me)))
+        let has_time = caller.deadline > now.plus_ms(return_ms(env) - WAIT_MS);
+        (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))
     }
 }
 
