@@ -83,6 +83,11 @@ pub const TURN_STEPS: u64 = 2_000_000;
 /// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped. The cache takes at
 /// most 1/16 of the shard's memory.
 pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of all libraries of functions together. Each shard keeps a copy.
+pub(crate) const FUNCTION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Size of the value in a `RESTORE`, counting 64 more bytes for each string. Its strings may take
+/// half of that after decompression.
+pub(crate) const RESTORE_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The time after which a blocked client looks at its keys again although nothing woke it, in
 /// milliseconds. That renews its registration at the leader.
 pub const BLOCKED_RENEWAL_MS: u32 = 3_000;

@@ -69,7 +69,7 @@ fn a_transaction_past_a_limit_applies_nothing() {
     );
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | APPEND {{t}}s {half}")), "ERR");
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | SET {{t}}l {half}{half}")), "EXECABORT");
-    assert_eq!(exec(&mut client, "SET {t}k v | DUMP {t}g"), "EXECABORT");
+    assert_eq!(exec(&mut client, "SET {t}k v | MIGRATE {t}g"), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | KEYS *"), "EXECABORT");
     let keys: Vec<String> = (0..BATCH_KEYS_MAX).map(|number| format!("{{t}}{number}")).collect();
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | DEL {}", keys.join(" "))), "EXECABORT");

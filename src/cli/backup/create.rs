@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peerage_client::Call;
-use peerage_core::api::Mode;
+use peerage_core::api::{FUNCTIONS_BUCKET, Mode};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
@@ -186,7 +186,8 @@ fn with_counts(
     mut buckets: Vec<Bucket>,
     level: &ReadLevel,
 ) -> Result<Vec<(Bucket, u64)>, Failure> {
-    let databases = pages::databases().filter(|name| buckets.iter().all(|it| it.name != *name));
+    let implicit = pages::databases().chain([String::from(FUNCTIONS_BUCKET)]);
+    let databases = implicit.filter(|name| buckets.iter().all(|it| it.name != *name));
     buckets.extend(databases.map(|name| Bucket { name, settings: None }).collect::<Vec<_>>());
     let mut counted = Vec::new();
     for bucket in buckets {

@@ -38,11 +38,12 @@ pub use access::{
     Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
 };
 pub use audience::Port;
+pub(crate) use bucket::functions_bucket;
 pub use bucket::merge::Merge;
 pub use bucket::placed::PlacedBucket;
 pub use bucket::{
-    BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, databases,
-    is_bucket_name,
+    BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, FUNCTIONS_BUCKET, Policy,
+    databases, is_bucket_name,
 };
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;

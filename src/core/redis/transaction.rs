@@ -126,6 +126,7 @@ impl Builder {
             scope: None,
             wait: None,
             needs_listing: false,
+            receivers: None,
             listing: None,
         }
     }

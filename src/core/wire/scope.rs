@@ -27,7 +27,8 @@
 //! * connection settings, `CLUSTER`, `RING`, `COMMAND`, `CONFIG GET`, `SCRIPT LOAD` and `EXISTS`:
 //!   as for any token.
 //! * everything else, whatever the role: refused; for example `FLUSHALL`, `SCRIPT FLUSH`,
-//!   `PUBSUB CHANNELS`, `SLOWLOG`, `STATUS`, `VERIFY`, bucket and cluster changes, and `/metrics`.
+//!   `FUNCTION`, `PUBSUB CHANNELS`, `SLOWLOG`, `STATUS`, `VERIFY`, bucket and cluster changes, and
+//!   `/metrics`.
 
 use crate::api::access::scope::{AccessScope, forbidden};
 use crate::api::search::Search;

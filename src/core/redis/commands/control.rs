@@ -119,7 +119,7 @@ pub(super) const SERVER: &[Command] = &[
         .says("[ASYNC|SYNC]", "deletes the keys of the selected database or bucket"),
     control("function", -2, Group::Node, Control::Function)
         .with(subcommands::FUNCTION)
-        .says("SUBCOMMAND [argument ...]", "reports that there are no functions"),
+        .says("SUBCOMMAND [argument ...]", "manages the stored libraries of functions"),
     control("info", -1, Group::Node, Control::Info)
         .says("[section ...]", "returns information about this node and its cluster"),
     control("role", 1, Group::Node, Control::Role)

@@ -78,9 +78,15 @@ pub(super) const CONFIG: &[Subcommand] = &[
 ];
 
 pub(super) const FUNCTION: &[Subcommand] = &[
-    sub("flush", -2, "[ASYNC|SYNC]", "returns OK: there are no functions"),
+    sub("delete", 3, "library", "deletes a library"),
+    sub("dump", 2, "", "returns all libraries in the format of Redis"),
+    sub("flush", -2, "[ASYNC|SYNC]", "deletes all libraries"),
     HELP,
-    sub("list", -2, "[option ...]", "returns an empty list"),
+    sub("kill", 2, "", "returns NOTBUSY: a function ends at its instruction limit"),
+    sub("list", -2, "[LIBRARYNAME pattern] [WITHCODE]", "describes the libraries"),
+    sub("load", -3, "[REPLACE] source", "stores a library for the whole cluster; returns its name"),
+    sub("restore", -3, "payload [FLUSH|APPEND|REPLACE]", "loads what FUNCTION DUMP returned"),
+    sub("stats", 2, "", "counts the libraries and their functions"),
 ];
 
 pub(in crate::redis) const MEMORY: &[Subcommand] = &[

@@ -2,7 +2,7 @@
 
 use super::inputs::Features;
 use crate::api::transaction::Notice;
-use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
+use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -198,12 +198,17 @@ fn check_session(view: &ShardView, request: &Request) -> Result<(), Fault> {
     Err(Fault::BadSession { text })
 }
 
-/// Refuses a write to a numbered database while nodes of the first release may be members.
+/// Refuses a write to a numbered database while nodes of the first release may be members, and
+/// the keys of the functions while older nodes do not know their bucket.
 fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
-    let Some(layout) = view.layout().filter(|layout| !layout.has_level_2()) else {
+    let Some(layout) = view.layout().filter(|_| !view.has_level_5()) else {
         return Ok(());
     };
     let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
+    if request.op.bucket().is_some_and(|it| it == functions_bucket() && is_implicit(it)) {
+        let is_keyless = matches!(&request.op, Op::Conditional(it) if it.keys().next().is_none());
+        return if is_keyless { Ok(()) } else { Err(Fault::NoBucket) };
+    }
     if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
         view.upgraded_layout("a write to the databases 1 to 15")?;
     }

@@ -248,6 +248,12 @@ impl Call {
         call
     }
 
+    #[must_use]
+    pub(super) fn with_answer(mut self, answer: Answer) -> Self {
+        self.answer = answer;
+        self
+    }
+
     /// Takes what is left to do of its transaction, if it has one that only reads.
     pub(super) fn take_evaluation(&mut self) -> Option<Evaluation> {
         match &mut self.work {

@@ -8,11 +8,14 @@ use super::admin::clients::ClientsCall;
 use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::{self, Sums};
+use super::queued_info::QueuedInfo;
 use super::writer::Writer;
 use super::{Version, own, own_slots, search, transaction};
 use crate::api::audience::{Audience, Dismissal};
 use crate::api::collection::Kind;
-use crate::api::{Consistency, Denial, Fault, Port, Read, Rejection, Reply, Session, Written};
+use crate::api::{
+    Consistency, Denial, Fault, Port, Read, Rejection, Reply, RequestId, Session, Written,
+};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
@@ -120,6 +123,8 @@ pub(super) enum Body {
         /// Whether the decoder waits for it.
         resumes: bool,
     },
+    /// The same for a MULTI block with INFO.
+    WithInfo(Box<QueuedInfo>),
     /// `+OK` once the versions of these keys are known.
     Watched(Vec<Key>),
     Sums(Box<Sums>),
@@ -187,6 +192,9 @@ pub(in crate::wire) fn encode(
         Replies::None => immediate(&mut writer, answer.body, session.audience, facts),
         Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts),
         Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now),
+        Replies::Evaluated(value) if let Body::WithInfo(info) = &answer.body => {
+            info.put(&mut writer, &value, facts);
+        }
         Replies::Evaluated(value) => writer.value(&value),
         Replies::Walked(walked) => keys(&mut writer, &answer.body, *walked),
     }
@@ -265,7 +273,12 @@ fn one(
                 facts,
             );
         }
-        (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
+        (Body::WithInfo(info), Reply::Evaluated { result, .. }) => {
+            info.put(writer, &result.value, facts)
+        }
+        (Body::Evaluated { .. } | Body::WithInfo(_), _) => {
+            transaction::put_evaluated(writer, reply)
+        }
         (Body::Sums(sums), _) => sums.put(writer, reply),
         (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
             config::put_unchanged(writer, it, fault, facts);
@@ -422,6 +435,7 @@ pub(super) fn put_fault(writer: &mut Writer<'_>, fault: &Fault) {
 /// The error line for a fault: an upper-case prefix, then the description.
 pub(super) fn error_line(fault: &Fault) -> String {
     match fault {
+        Fault::OutcomeUnknown { request_id: RequestId(0), .. } => format!("UNKNOWN {fault}"),
         Fault::OutcomeUnknown { request_id, .. } => {
             format!("UNKNOWN request id {request_id}: {fault}")
         }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::admin::{describe, node, slow_log};
 use super::answer::Body;
 use super::plan::{Client, Planner, request_id};
-use super::pubsub::broadcast::check_flush_mode;
 use super::transaction::Transactions;
 use super::{own, search, wait};
 use crate::api::{Attempt, Session, databases};
@@ -64,7 +63,7 @@ impl Planner {
             Control::Command => self.immediate(describe::command(command, arguments)?),
             Control::Config => self.config(command, arguments, session)?,
             Control::Slowlog => self.immediate(slow_log::plan(command, arguments)?),
-            Control::Function => self.immediate(function(command, arguments)?),
+            Control::Function => self.function(command, arguments, session)?,
             Control::Ping => self.immediate(self.ping(arguments)?),
             Control::Select => self.change(|it| it.select(arguments, session))?,
             Control::Reset => self.change(|it| Ok(it.reset(session)))?,
@@ -131,14 +130,6 @@ impl Planner {
         self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
         Ok(Body::Done)
     }
-}
-
-fn function(command: &'static Command, arguments: Arguments<'_>) -> Result<Body, Refusal> {
-    Ok(match describe::subcommand(command, arguments)? {
-        "flush" => check_flush_mode(arguments, 2).map(|()| Body::Done)?,
-        "list" => Body::Bulks(Vec::new()),
-        _ => Body::Help(command),
-    })
 }
 
 /// Parses whether `KV.ID` declares a first attempt or a possible retry.

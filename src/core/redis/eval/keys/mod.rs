@@ -1,5 +1,6 @@
 //! The commands on keys of any type.
 
+pub(in crate::redis) mod dumps;
 pub(in crate::redis) mod inspection;
 pub(in crate::redis) mod listing;
 pub(in crate::redis) mod sort;

@@ -85,6 +85,7 @@ impl Journal {
         let generic = match (command, after, edit) {
             ("rename" | "renamenx", None, _) => Some("rename_from"),
             ("rename" | "renamenx", Some(_), _) => Some("rename_to"),
+            ("restore", Some(_), _) => Some("restore"),
             ("copy", Some(_), _) => Some("copy_to"),
             (_, Some((_, 0)), Edit::Expiry) => Some("persist"),
             (_, Some(_), Edit::Expiry) => Some("expire"),

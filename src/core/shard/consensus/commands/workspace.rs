@@ -62,6 +62,8 @@ pub(crate) struct Workspace {
     pub(crate) layout: Option<Arc<Layout>>,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
+    /// What TIME returns to the current script.
+    pub(crate) time_us: u64,
     pub(super) hlc: Hlc,
     /// The time from which values are backdated.
     pub(crate) common_time: Hlc,
@@ -163,6 +165,7 @@ impl Workspace {
     pub(super) fn environment(&self) -> Environment {
         Environment {
             unix_ms: self.unix_ms,
+            time_us: self.time_us,
             seed: fold(self.hlc.0, self.steps),
             feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
             value_bytes_max: u64::MAX,

@@ -72,6 +72,8 @@ impl Redis {
                 self.subscriptions.publish(channel, message, Some(about)) as u64
             }
             Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
+            Notice::CountReceivers(channel) => self.subscriptions.receivers(channel) as u64,
+            Notice::RevokeFunctions => self.functions.revoke(cx.id.0, self.shards),
             Notice::LoadScript(source) => self.scripts.insert(source).into(),
             Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),
             Notice::FlushScripts => {

@@ -5,13 +5,16 @@
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `functions`, `receivers` | fetch the libraries and counts of subscribers that scripts need |
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
 mod blocking;
 mod broadcast;
 mod filter;
+mod functions;
 mod leases;
+mod receivers;
 mod scripts;
 mod subscriptions;
 mod transaction;
@@ -34,13 +37,20 @@ pub(crate) struct Redis {
     pub(crate) shards: u16,
     pub(crate) subscriptions: Subscriptions,
     scripts: Scripts,
+    functions: functions::Functions,
     leases: leases::Leases,
 }
 
 impl Redis {
     pub(crate) fn new(shards: u16) -> Self {
         let (subscriptions, scripts) = (Subscriptions::default(), Scripts::default());
-        Self { shards, subscriptions, scripts, leases: leases::Leases::default() }
+        Self {
+            shards,
+            subscriptions,
+            scripts,
+            functions: functions::Functions::default(),
+            leases: leases::Leases::default(),
+        }
     }
 
     /// Sets the size of the script cache, in bytes.
@@ -58,7 +68,7 @@ impl Redis {
     #[inline]
     pub(crate) fn attach_scripts(&mut self, envelope: &mut Envelope) {
         if let Body::Submit { job, .. } = &mut envelope.body {
-            job.task.scripts().for_each(|(digest, source)| self.scripts.attach(digest, source));
+            job.task.scripts().for_each(|(digest, source)| self.scripts.attach(&digest, source));
         }
     }
 
@@ -78,6 +88,9 @@ impl Redis {
         let Command::Transaction(transaction) = *command else {
             unreachable!("the caller matched it")
         };
+        if functions::are_used_by(&transaction) {
+            return functions::begin(cx, self, (origin, request), transaction);
+        }
         TransactionOp::begin(cx, self, origin, request, transaction)
     }
 }

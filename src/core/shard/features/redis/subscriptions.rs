@@ -78,6 +78,15 @@ impl Subscriptions {
         receivers
     }
 
+    /// The subscriptions that a message would match.
+    pub(super) fn receivers(&self, channel: &Bytes) -> usize {
+        let matching = self
+            .patterns
+            .values()
+            .filter(|(glob, _)| !is_sharded(channel) && glob.matches(channel));
+        self.count(channel) + matching.map(|(_, subscribers)| subscribers.len()).sum::<usize>()
+    }
+
     /// The subscribers of a channel, without those of patterns.
     pub(super) fn count(&self, channel: &Bytes) -> usize {
         self.channels.get(channel).map_or(0, BTreeSet::len)

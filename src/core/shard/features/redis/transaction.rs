@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use super::blocking::BlockingOp;
+use super::receivers::ReceiversOp;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::cluster::LayoutExt;
@@ -23,7 +24,7 @@ use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
-use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, script};
+use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
@@ -53,7 +54,7 @@ pub(crate) struct TransactionOp {
     deadline: Mono,
     /// Scripts that this shard has seen for the first time.
     notices: Vec<Notice>,
-    /// A script that a leader runs, and may hand back because it needs other partitions.
+    /// A script, which may be handed back because it needs other partitions or counts subscribers.
     script: Option<Transaction>,
     stage: Stage,
 }
@@ -268,6 +269,7 @@ impl TransactionOp {
 
     /// Runs the transaction across partitions. A script is expected to use the keys in `guesses`.
     fn span(&mut self, cx: &mut Context<'_>, transaction: Transaction, guesses: Vec<Key>) {
+        self.script = transaction.has_script.then(|| transaction.clone());
         self.renew_deadline(cx);
         let request =
             self.request(cx, Op::Conditional(Box::new(Command::Transaction(transaction))));
@@ -296,7 +298,9 @@ impl TransactionOp {
     ) -> Next<Self> {
         match (&mut self.stage, index, reply) {
             (Stage::Preparing(_) | Stage::Recalling(_), _, Reply::Fault(fault))
-            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => cx.abort(self.origin, fault),
+            | (Stage::Committing(_) | Stage::Spanning, COMMIT, Reply::Fault(fault)) => {
+                self.fail(cx, redis, fault)
+            }
             (Stage::Merging(block), FIRST_READ.., reply) => {
                 block.on_reply(cx, index - FIRST_READ, reply);
                 self.merge(cx, redis)
@@ -336,6 +340,19 @@ impl TransactionOp {
             }
             _ => Some(self),
         }
+    }
+
+    /// Ends with a fault, unless that is a script's request for numbers of subscribers.
+    fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
+        if matches!(self.stage, Stage::Spanning) {
+            self.renew_deadline(cx);
+        }
+        let Self { origin, request, deadline, notices, script, .. } = self;
+        let Some((transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {
+            return cx.abort(origin, fault);
+        };
+        ReceiversOp { origin, request, deadline, transaction, channels }.begin(cx, redis, notices);
+        None
     }
 
     fn on_timer(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
@@ -387,7 +404,7 @@ impl TransactionOp {
         match self.run_here(cx, it) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
-            Err(fault) => cx.abort(self.origin, fault),
+            Err(fault) => self.fail(cx, redis, fault),
         }
     }
 
@@ -404,6 +421,8 @@ impl TransactionOp {
             cx.random.random(),
             layout.feature_level,
         );
+        let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
+        let environment = Environment { time_us, ..environment };
         let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));
         let mut keyspace =
             Keyspace::new(environment, transaction.keys.iter().map(|key| (key, stored(key))));
@@ -411,7 +430,10 @@ impl TransactionOp {
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {
             Ok(value) => value,
-            Err(Stop::Aborted(fault)) => return Err(fault),
+            Err(Stop::Aborted(fault)) => {
+                self.script = Some(transaction);
+                return Err(fault);
+            }
             Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
             // Its retry could begin with another key, and so miss the first result.
             Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
@@ -463,8 +485,7 @@ impl TransactionOp {
 
     /// Sends the transaction to the log of its partition.
     fn submit(&mut self, cx: &mut Context<'_>, transaction: Transaction) -> Result<(), Fault> {
-        let may_span = transaction.has_script && !transaction.is_run() && !cx.view.has_primary();
-        self.script = may_span.then(|| transaction.clone());
+        self.script = transaction.has_script.then(|| transaction.clone());
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         log_requests::submit_keyed(cx, cx.origin_of(self.id, COMMIT), self.request(cx, op))
     }

@@ -17,12 +17,12 @@ use crate::api::{Command, Fault, Op, Outcome, Reply, Request};
 use crate::causality::{Actor, Dot};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::legacy;
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, Home, StepReply, Wanted};
 use crate::shard::protocol::{Message, Origin, Seq};
-use crate::time::Mono;
+use crate::time::{Mono, Now};
 
 /// The conflicts after which a transaction locks its keys before it reads them.
 const OPTIMISTIC_CONFLICTS_MAX: u32 = 3;
@@ -70,8 +70,9 @@ struct Reading {
     fetches: Fetches,
     /// The actor of the home's log.
     log: Actor,
-    /// The time of the first run, which the later ones share.
-    unix_ms: Option<u64>,
+    /// The time of the first run, which the later ones share: for expiry in milliseconds, and for
+    /// TIME in microseconds.
+    time: Option<(u64, u64)>,
     /// When to run, if the shard had no time for that.
     resume: Option<Mono>,
 }
@@ -212,7 +213,7 @@ impl SpanningOp {
         let keys = self.subject.command.keys().chain(&self.guesses).filter(|_| needs_all);
         let keys = keys.chain([&self.subject.first]).cloned();
         let fetches = Fetches::new(self.subject.partitions, keys);
-        self.read(cx, Box::new(Reading { fetches, log: Actor(0), unix_ms: None, resume: None }))
+        self.read(cx, Box::new(Reading { fetches, log: Actor(0), time: None, resume: None }))
     }
 
     /// Asks for what the attempt lacks, and renews its other reservations.
@@ -247,10 +248,16 @@ impl SpanningOp {
         let mut plan = Plan::new(watch_failure());
         match &self.goal {
             Goal::Run => {
-                let moment = (*reading.unix_ms.get_or_insert(fetches.unix_ms), self.seed);
+                let first = || start_time(cx, &self.subject.command, fetches.unix_ms);
+                let moment = (*reading.time.get_or_insert_with(first), self.seed);
                 let Some(ran) = evaluate(cx, &self.subject.command, fetches, moment) else {
                     return self.read(cx, reading);
                 };
+                if let Reply::Fault(fault) = &ran.reply
+                    && receivers::uncounted(fault).is_some()
+                {
+                    return self.end(cx, ran.reply);
+                }
                 if ran.has_read && self.subject.wanted == Wanted::Nothing {
                     self.subject.wanted = Wanted::Values;
                     return self.begin_attempt(cx);
@@ -375,6 +382,13 @@ impl SpanningOp {
         cx.spanning.aborts += u64::from(is_refused);
         cx.answer(origin, Seq(0), reply);
     }
+}
+
+/// The time of the leaders, and a time for scripts that is not before it.
+fn start_time(cx: &mut Context<'_>, command: &Command, unix_ms: u64) -> (u64, u64) {
+    let commands = if let Command::Transaction(it) = command { it.statements.len() } else { 0 };
+    let now = Now { unix_ms: unix_ms.max(cx.now.unix_ms), ..cx.now };
+    (unix_ms, cx.clocks.script_time_us(now, commands))
 }
 
 fn watch_failure() -> Reply {

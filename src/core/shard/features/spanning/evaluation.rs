@@ -92,7 +92,7 @@ pub(super) fn evaluate(
     cx: &mut Context<'_>,
     command: &Command,
     fetches: &mut Fetches,
-    (unix_ms, seed): (u64, u64),
+    ((unix_ms, time_us), seed): ((u64, u64), u64),
 ) -> Option<Plan> {
     if let Command::GetMany { keys } = command {
         return Some(Plan::reading_all(fetches, read_many(fetches, keys)));
@@ -104,6 +104,7 @@ pub(super) fn evaluate(
     let transaction = if let Command::Transaction(it) = command { Some(it) } else { None };
     let environment = Environment {
         unix_ms,
+        time_us,
         seed,
         feature_level: cx.view.layout().map_or(u32::MAX, |layout| layout.feature_level),
         value_bytes_max: transaction.map_or(u64::MAX, |it| it.value_bytes_max),

@@ -100,10 +100,7 @@ impl Planner {
                 self.transactions.forget_scripts();
                 ((Scope::Cluster, vec![Notice::FlushScripts]), Sums::Ignored(Value::ok()))
             }
-            "kill" => {
-                let text = "NOTBUSY No scripts in execution right now.";
-                return Err(Refusal::Text(text.to_owned()));
-            }
+            "kill" => return Err(Refusal::Text(script::NOT_BUSY.to_owned())),
             _ => return Ok(self.immediate(Body::Help(command))),
         };
         Ok(self.broadcast(notices, sums.into(), session))

@@ -18,7 +18,7 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
 use crate::shard::consensus::env::Env;
@@ -190,8 +190,10 @@ impl<'a> Evaluation<'a> {
                 command.keys().all(|key| env.cx.view.orders_writes(key));
             commands::run(&mut self.workspace, command, job.previous)
         };
-        if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
-            return Err(fault);
+        if let Reply::Fault(fault) = &reply
+            && refuses_only_this_attempt(fault)
+        {
+            return Err(fault.clone());
         }
         if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
             // The page may be that of a later leader, so the ballot must be confirmed once more.
@@ -339,6 +341,10 @@ impl<'a> Evaluation<'a> {
             self.workspace.blind = blindly_set_keys(transaction);
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
+        if transaction.has_script || transaction.is_block {
+            self.workspace.time_us =
+                env.cx.clocks.script_time_us(env.cx.now, transaction.statements.len());
+        }
         let env = RefCell::new(env);
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
@@ -479,6 +485,10 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
     {
         blocked.wake_now(node, registration);
     }
+}
+
+fn refuses_only_this_attempt(fault: &Fault) -> bool {
+    matches!(fault, Fault::DiskFull | Fault::OutOfMemory) || receivers::uncounted(fault).is_some()
 }
 
 /// Whether a blocking command has found nothing.

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use peerage_core::api::collection::stream::Id;
-
 use super::packed::{Packed, Packing, unpack};
 use super::reader::{Reader, corrupt};
 use super::text::Text;
+use crate::api::collection::stream::Id;
 
 /// The first encodings with the counters of Redis 7.0, the activity of consumers (7.2), the ids of
 /// idempotent producers (8.6), and pending entries without a consumer (8.8).
@@ -17,7 +16,7 @@ const WITH_PRODUCERS: u8 = 26;
 const WITH_UNOWNED: u8 = 27;
 /// Flags of an entry: it is deleted; it has the field names of its node's header.
 const DELETED: i64 = 1;
-const SAME_FIELDS: i64 = 2;
+pub(super) const SAME_FIELDS: i64 = 2;
 /// The memory that one pending entry takes until its consumer is read, in bytes.
 const PENDING_BYTES: usize = 64;
 
@@ -51,9 +50,7 @@ pub(super) fn read(
 }
 
 /// What is lost of a stream that has pending entries without a consumer, or idempotent producers.
-pub(in crate::cli::import) fn lost_of_stream(
-    [has_unowned, has_producers]: [bool; 2],
-) -> Option<String> {
+pub fn lost_of_stream([has_unowned, has_producers]: [bool; 2]) -> Option<String> {
     let mut losses = Vec::new();
     losses.extend(has_unowned.then_some("pending entries that have no consumer"));
     losses.extend(has_producers.then_some("the ids of idempotent producers"));

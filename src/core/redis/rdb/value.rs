@@ -2,31 +2,30 @@
 
 use std::io::{self, Read};
 
-use peerage_core::api::collection::{Kind, Score};
-use peerage_core::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
-
 use super::packed::{Packing, unpack};
 use super::reader::{Reader, corrupt};
 use super::template::{self, Templates};
 use super::text::Text;
 use super::{KEY_METADATA, skip, stream};
-use crate::cli::import::databases::unix_ms;
-use crate::cli::output::text::counted;
+use crate::api::collection::{Kind, Score};
+use crate::limits::{IMPORTED_COLLECTION_BYTES_MAX, VALUE_BYTES_CEILING};
 
 /// A value of Redis in the form in which a node takes it.
 #[derive(Debug)]
-pub(in crate::cli::import) struct Value {
-    pub(in crate::cli::import) kind: Kind,
+pub struct Value {
+    pub kind: Kind,
     /// A string's bytes, or a collection's JSON text.
-    pub(in crate::cli::import) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// What Peerage cannot keep of it.
-    pub(in crate::cli::import) loss: Option<String>,
+    pub loss: Option<String>,
 }
 
 /// The state of reading one value.
 struct Decoder<'a, R> {
     reader: &'a mut Reader<R>,
-    text: Text,
+    text: &'a mut Text,
+    /// Fields that have expired by this time are left out.
+    unix_ms: u64,
     /// The fields of a hash that have a TTL of their own.
     field_ttls: u64,
     /// The earliest expiry of a field.
@@ -36,7 +35,7 @@ struct Decoder<'a, R> {
 
 impl Value {
     /// Reads a reply to DUMP: the type, the value, a version and a checksum.
-    pub(in crate::cli::import) fn of_dump(payload: impl Read) -> Result<Self, String> {
+    pub fn of_dump(payload: impl Read, unix_ms: u64) -> Result<Self, String> {
         let mut reader = Reader::new(payload);
         let mut read = || -> io::Result<_> {
             let mut encoding = reader.byte()?;
@@ -48,44 +47,40 @@ impl Value {
             let value = Self::read(
                 &mut reader,
                 encoding,
-                &Templates::default(),
-                IMPORTED_COLLECTION_BYTES_MAX,
+                (&Templates::default(), unix_ms),
+                &mut Text::new(IMPORTED_COLLECTION_BYTES_MAX),
             )?;
             reader.array::<2>()?;
-            super::check_sum(&mut reader)?;
+            reader.check_sum()?;
             Ok(if has_metadata { value.map(Self::without_metadata) } else { value })
         };
         read().map_err(|error| format!("its DUMP cannot be read: {error}"))?
     }
 
     /// Whether it is a collection without elements, such as a hash whose fields have all expired.
-    pub(in crate::cli::import) fn is_gone(&self) -> bool {
+    pub fn is_gone(&self) -> bool {
         self.kind != Kind::String && matches!(&self.bytes[..], b"{}" | b"[]")
     }
 
     /// Notes that modules had attached data to its key.
-    pub(super) fn without_metadata(self) -> Self {
+    #[must_use]
+    pub fn without_metadata(self) -> Self {
         let before = self.loss.map(|loss| loss + "; ").unwrap_or_default();
         Self { loss: Some(before + "the key is copied without the metadata of modules"), ..self }
     }
 
     /// Reads a value. The inner error says why it cannot be copied, and reading can go on after it.
-    pub(super) fn read(
+    pub fn read(
         reader: &mut Reader<impl Read>,
         encoding: u8,
-        templates: &Templates,
-        bytes_max: usize,
+        (templates, unix_ms): (&Templates, u64),
+        text: &mut Text,
     ) -> io::Result<Result<Self, String>> {
-        let mut decoder = Decoder {
-            reader,
-            text: Text::new(bytes_max),
-            field_ttls: 0,
-            first_expiry_ms: 0,
-            templates,
-        };
+        let mut decoder =
+            Decoder { reader, text, unix_ms, field_ttls: 0, first_expiry_ms: 0, templates };
         let mut loss = None;
         let (kind, bytes) = match encoding {
-            0 => (Kind::String, Some(decoder.reader.string()?)),
+            0 => (Kind::String, Ok(decoder.reader.string()?)),
             6 => return Err(corrupt("a module has saved a key in a form that only it can read")),
             7 => {
                 let name = skip::module(decoder.reader)?;
@@ -96,19 +91,16 @@ impl Value {
                 return Ok(Err(String::from("Peerage has no type array")));
             }
             15 | 19 | 21 | 26 | 27 => {
-                loss = stream::read(decoder.reader, &mut decoder.text, encoding)?;
-                (Kind::Stream, decoder.text.finish())
+                loss = stream::read(decoder.reader, decoder.text, encoding)?;
+                (Kind::Stream, decoder.text.take())
             }
-            _ => (decoder.collection(encoding)?, decoder.text.finish()),
+            _ => (decoder.collection(encoding)?, decoder.text.take()),
         };
         let loss = loss.or(lost_field_ttls(decoder.field_ttls));
-        Ok(match bytes {
-            _ if reader.has_skipped => {
-                Err(format!("it has a string of more than {VALUE_BYTES_CEILING} bytes"))
-            }
-            Some(bytes) => Ok(Self { kind, bytes, loss }),
-            None => Err(format!("the collection takes more than {bytes_max} bytes")),
-        })
+        if reader.has_skipped {
+            return Ok(Err(format!("it has a string of more than {VALUE_BYTES_CEILING} bytes")));
+        }
+        Ok(bytes.map(|bytes| Self { kind, bytes, loss }))
     }
 }
 
@@ -138,7 +130,7 @@ impl<R: Read> Decoder<'_, R> {
             12 | 13 => self.packed_members(Packing::Ziplist, false)?,
             16 | 17 | 25 => self.packed_members(Packing::Listpack, encoding == 25)?,
             template::PACKED..=template::PLAIN_BY_ID => {
-                self.templates.read_hash(self.reader, &mut self.text, encoding)?;
+                self.templates.read_hash(self.reader, self.text, encoding)?;
             }
             _ => (0..self.reader.number()?).try_for_each(|_| self.item(encoding))?,
         }
@@ -179,7 +171,7 @@ impl<R: Read> Decoder<'_, R> {
             // Valkey writes the expiry after the value, and -1 for none.
             expiry_ms = Some(self.reader.time_ms()?).filter(|&ms| ms >= 0);
         }
-        if !expiry_ms.is_some_and(has_passed) {
+        if !expiry_ms.is_some_and(|ms| has_passed(ms, self.unix_ms)) {
             self.text.member(&name, &value);
             self.field_ttls += u64::from(expiry_ms.is_some());
         }
@@ -188,12 +180,12 @@ impl<R: Read> Decoder<'_, R> {
 
     fn score(&mut self, encoding: u8) -> io::Result<Option<Score>> {
         if encoding == 5 {
-            return Ok(Score::new(f64::from_le_bytes(self.reader.array()?)));
+            return Ok(Score::from_le_bytes(self.reader.array()?));
         }
         Ok(match self.reader.byte()? {
             253 => None,
-            254 => Score::new(f64::INFINITY),
-            255 => Score::new(f64::NEG_INFINITY),
+            254 => Score::parse(b"inf"),
+            255 => Score::parse(b"-inf"),
             length => Score::parse(&self.reader.bytes(length.into())?),
         })
     }
@@ -209,7 +201,7 @@ impl<R: Read> Decoder<'_, R> {
         unpack(self.reader, packing, |packed| {
             let (name, value) = (packed.element()?, packed.element()?);
             let expiry_ms = if has_ttls { packed.integer()? } else { 0 };
-            if expiry_ms == 0 || !has_passed(expiry_ms) {
+            if expiry_ms == 0 || !has_passed(expiry_ms, self.unix_ms) {
                 self.text.member(&name, &value);
                 self.field_ttls += u64::from(expiry_ms != 0);
             }
@@ -219,11 +211,11 @@ impl<R: Read> Decoder<'_, R> {
 }
 
 /// What is lost of a hash in which so many fields have a TTL.
-pub(in crate::cli::import) fn lost_field_ttls(count: u64) -> Option<String> {
-    (count > 0)
-        .then(|| format!("the hash is copied without the TTLs of {}", counted(count, "field")))
+pub fn lost_field_ttls(count: u64) -> Option<String> {
+    let fields = if count == 1 { "field" } else { "fields" };
+    (count > 0).then(|| format!("the hash is copied without the TTLs of {count} {fields}"))
 }
 
-fn has_passed(expiry_ms: i64) -> bool {
-    u64::try_from(expiry_ms).unwrap_or(0) <= unix_ms()
+fn has_passed(expiry_ms: i64, unix_ms: u64) -> bool {
+    u64::try_from(expiry_ms).unwrap_or(0) <= unix_ms
 }

@@ -9,7 +9,7 @@ const MODULE_ALPHABET: &[u8; 64] =
     b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// Skips the data of a module, and returns the name of its type.
-pub(super) fn module(reader: &mut Reader<impl Read>) -> io::Result<String> {
+pub fn module(reader: &mut Reader<impl Read>) -> io::Result<String> {
     let id = reader.number()?;
     tagged_items(reader)?;
     let letter = |index: u32| usize::from((id >> (58 - 6 * index)).to_le_bytes()[0] & 0x3f);
@@ -17,7 +17,7 @@ pub(super) fn module(reader: &mut Reader<impl Read>) -> io::Result<String> {
 }
 
 /// Skips what modules have attached to the next key. Four bytes name each class of metadata.
-pub(super) fn key_metadata(reader: &mut Reader<impl Read>) -> io::Result<()> {
+pub fn key_metadata(reader: &mut Reader<impl Read>) -> io::Result<()> {
     (0..reader.number()?).try_for_each(|_| reader.array::<4>().and_then(|_| tagged_items(reader)))
 }
 

@@ -23,14 +23,14 @@ type Names = Vec<Vec<u8>>;
 
 /// The templates that a file has listed so far.
 #[derive(Debug, Default)]
-pub(super) struct Templates {
+pub struct Templates {
     names: BTreeMap<u64, Names>,
     bytes: usize,
 }
 
 impl Templates {
     /// Reads the record of one template.
-    pub(super) fn read(&mut self, reader: &mut Reader<impl Read>) -> io::Result<()> {
+    pub fn read(&mut self, reader: &mut Reader<impl Read>) -> io::Result<()> {
         charge(&mut self.bytes, &[])?;
         self.names.insert(reader.number()?, read_names(reader, false, &mut self.bytes)?);
         Ok(())

@@ -5,20 +5,23 @@
 
 use std::io::{self, Read};
 
-use peerage_core::limits::VALUE_BYTES_CEILING;
+use crate::limits::VALUE_BYTES_CEILING;
 
 /// The Jones polynomial of Redis's CRC-64, with its bits reversed.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 static CHECKSUMS: [u64; 256] = checksums();
 
 /// A reader that keeps the checksum of what it has read.
-pub(super) struct Reader<R> {
+pub struct Reader<R> {
     inner: R,
-    pub(super) checksum: u64,
+    checksum: u64,
     /// Bytes read.
-    pub(super) position: u64,
+    pub position: u64,
     /// Set when a string is skipped for its length.
-    pub(super) has_skipped: bool,
+    pub has_skipped: bool,
+    /// The length of all strings so far, after decompression, and its bound.
+    string_bytes: u64,
+    string_bytes_max: u64,
 }
 
 /// What precedes a string.
@@ -29,39 +32,64 @@ enum Prefix {
 }
 
 impl<R: Read> Reader<R> {
-    pub(super) fn new(inner: R) -> Self {
-        Self { inner, checksum: 0, position: 0, has_skipped: false }
+    pub fn new(inner: R) -> Self {
+        Self::bounded(inner, usize::MAX)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    /// A reader that fails once its strings have more than so many bytes together.
+    pub(super) fn bounded(inner: R, bytes_max: usize) -> Self {
+        let (string_bytes, string_bytes_max) = (0, bytes_max as u64);
+        Self { inner, checksum: 0, position: 0, has_skipped: false, string_bytes, string_bytes_max }
+    }
+
+    pub(super) fn string_bytes(&self) -> u64 {
+        self.string_bytes
+    }
+
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.string_bytes > self.string_bytes_max
+    }
+
+    /// Reads the checksum of everything before it. Redis writes 0 if checksums are turned off.
+    pub fn check_sum(&mut self) -> io::Result<()> {
+        let computed = self.checksum;
+        let stored = u64::from_le_bytes(self.array()?);
+        if stored == 0 || stored == computed {
+            Ok(())
+        } else {
+            Err(corrupt("the checksum is wrong"))
+        }
+    }
+
+    pub fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
-    pub(super) fn byte(&mut self) -> io::Result<u8> {
+    pub fn byte(&mut self) -> io::Result<u8> {
         self.array().map(|[byte]| byte)
     }
 
     /// A time in milliseconds since the Unix epoch.
-    pub(super) fn time_ms(&mut self) -> io::Result<i64> {
+    pub fn time_ms(&mut self) -> io::Result<i64> {
         self.array().map(i64::from_le_bytes)
     }
 
     /// A length, a count or another unsigned number.
-    pub(super) fn number(&mut self) -> io::Result<u64> {
+    pub fn number(&mut self) -> io::Result<u64> {
         match self.prefix()? {
             Prefix::Length(number) => Ok(number),
             Prefix::Encoding(_) => Err(corrupt("a string stands in the place of a number")),
         }
     }
 
-    pub(super) fn skip_numbers(&mut self, count: usize) -> io::Result<()> {
+    pub fn skip_numbers(&mut self, count: usize) -> io::Result<()> {
         (0..count).try_for_each(|_| self.number().map(drop))
     }
 
     /// A string. One that is too long is returned empty, and sets `has_skipped`.
-    pub(super) fn string(&mut self) -> io::Result<Vec<u8>> {
+    pub fn string(&mut self) -> io::Result<Vec<u8>> {
         let number = match self.prefix()? {
             Prefix::Length(length) => return self.bytes(length),
             Prefix::Encoding(0) => i32::from(i8::from_le_bytes(self.array()?)),
@@ -73,8 +101,9 @@ impl<R: Read> Reader<R> {
         Ok(number.to_string().into_bytes())
     }
 
-    pub(super) fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
+    pub fn bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let Some(length) = fitting(length) else { return self.skip(length) };
+        self.charge(length)?;
         let mut bytes = vec![0; length];
         self.read_exact(&mut bytes)?;
         Ok(bytes)
@@ -86,7 +115,13 @@ impl<R: Read> Reader<R> {
             return self.skip(packed_length);
         };
         let packed = self.bytes(packed_length)?;
+        self.charge(length.saturating_sub(packed.len()))?;
         decompress(&packed, length).ok_or_else(|| corrupt("a compressed string is invalid"))
+    }
+
+    fn charge(&mut self, bytes: usize) -> io::Result<()> {
+        self.string_bytes = self.string_bytes.saturating_add(bytes as u64);
+        if self.is_exhausted() { Err(corrupt("the strings are too long")) } else { Ok(()) }
     }
 
     fn skip(&mut self, length: u64) -> io::Result<Vec<u8>> {
@@ -113,17 +148,21 @@ impl<R: Read> Reader<R> {
 impl<R: Read> Read for Reader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.inner.read(buffer)?;
-        for &byte in &buffer[..count] {
-            let index = self.checksum.to_le_bytes()[0] ^ byte;
-            self.checksum = CHECKSUMS[usize::from(index)] ^ (self.checksum >> 8);
-        }
+        self.checksum = checksum(self.checksum, &buffer[..count]);
         self.position += count as u64;
         Ok(count)
     }
 }
 
+/// Continues a checksum, which begins as 0.
+pub(super) fn checksum(before: u64, bytes: &[u8]) -> u64 {
+    let step =
+        |sum: u64, byte: &u8| CHECKSUMS[usize::from(sum.to_le_bytes()[0] ^ byte)] ^ (sum >> 8);
+    bytes.iter().fold(before, step)
+}
+
 /// The error for bytes that no Redis writes.
-pub(super) fn corrupt(why: &str) -> io::Error {
+pub fn corrupt(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
