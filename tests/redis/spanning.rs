@@ -4,7 +4,8 @@ use std::thread;
 
 use crate::cases::{replies, text};
 use crate::common::{Node, Resp, Value, rounds};
-use crate::{cluster, command, pipeline};
+use crate::single_partition::done;
+use crate::{cluster, cluster_with, command, pipeline};
 
 /// The reply to the last of these commands.
 pub(crate) fn last(client: &mut Resp, commands: &str) -> Value {
@@ -46,6 +47,23 @@ fn commands_move_data_between_any_keys() {
         ] {
             assert_eq!(replies(&mut nodes[0].resp(), commands), expected, "{commands}");
         }
+    }
+}
+
+#[test]
+fn a_collection_in_pages_moves_between_databases_with_its_ttl() {
+    let nodes = cluster_with(3, 1, &["--collection-page-bytes", "1"]);
+    done(&nodes[0], "bucket set db2 --single-partition");
+    done(&nodes[0], "bucket set db3 --convergent");
+    let mut client = nodes[0].resp();
+    for (commands, expected) in [
+        ("RPUSH l a b c | EXPIREAT l 4102444800 | MOVE l 3", "3 | 1 | ERR"),
+        ("MOVE l 1 | EXISTS l | SELECT 1 | COPY l m DB 2", "1 | 0 | OK | 1"),
+        ("RPUSH l d | EVAL return(redis.call('move','l',2)) 0 | DBSIZE", "4 | 1 | 0"),
+        ("SET l other | MOVE l 2 | SELECT 2 | EXPIRETIME l", "OK | 0 | OK | 4102444800"),
+        ("LRANGE l 0 -1 | MOVE m 0 | SELECT 0 | LRANGE m 0 -1", "[a b c d] | 1 | OK | [a b c]"),
+    ] {
+        assert_eq!(replies(&mut client, commands), expected, "{commands}");
     }
 }
 

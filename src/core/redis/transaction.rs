@@ -16,7 +16,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
-use super::eval::keys::sort;
+use super::eval::keys::{moves, sort};
 use super::options::{SetOptions, of_setex};
 use super::{Arguments, aborted, needs_level, needs_upgrade};
 use crate::api::transaction::{Impact, Statement, Transaction};
@@ -68,8 +68,10 @@ impl Builder {
         self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
         self.has_publish |= command.is(Control::Publish);
-        self.has_script |=
-            command.is_script || !command.has_handler() || sort::has_patterns(command, arguments);
+        self.has_script |= command.is_script
+            || !command.has_handler()
+            || sort::has_patterns(command, arguments)
+            || moves::names_database(command, arguments);
         self.impact = self.impact.max(match command.group {
             Group::Write if !command.is(Control::Publish) => Impact::Adds,
             Group::Write | Group::Removal => Impact::Removes,

@@ -11,9 +11,8 @@
 //! in Redis. `INFO` and `HELLO` report `peerage_version`, and `redis_version:7.2.4` for clients
 //! that detect features by it.
 //!
-//! A write that depends on the old value needs a majority of the key's replicas, and its keys must
-//! share a partition. Reads may span partitions. The commands that begin with `KV.` are Peerage's
-//! own.
+//! A write that depends on the old value needs a majority of each key's replicas. The commands that
+//! begin with `KV.` are Peerage's own.
 
 mod control;
 mod refused;

@@ -16,7 +16,7 @@ const ACL: &str = "users and their permissions are in the tokens file (`peerage 
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const DATABASES: &str = "databases are separate buckets, and keys do not move between them";
+const DATABASES: &str = "databases are separate buckets, which keep their names; use MOVE";
 
 const REPLICATION: &str = "replication is automatic: each key is stored on its own replica set";
 const DUMPS: &str = "use DUMP and RESTORE, or `peerage export` and `peerage import`";
@@ -53,7 +53,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     (Later(OWN), &["kv.ring"]),
     (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
     (Later(ADMIN), &["latency", "lolwut", "monitor"]),
-    (Never(DATABASES), &["move", "swapdb"]),
+    (Never(DATABASES), &["swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
 ];
 

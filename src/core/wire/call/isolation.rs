@@ -9,7 +9,7 @@
 //! Below feature level 5 the keys must share a log, and only a `MULTI` is isolated in an ordinary
 //! bucket. A convergent bucket has no log.
 
-use super::{Call, FollowUp, Many, One, Work};
+use super::{Answer, Call, FollowUp, Many, One, Work};
 use crate::api::{Command, Consistency, Mode, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
@@ -56,14 +56,17 @@ impl Call {
             && !self.is_exclusive()
     }
 
-    /// Whether the keys that it uses without naming them are likely to lie in any partition.
+    /// Whether the keys that it uses without naming them may well lie in any partition: its other
+    /// keys span partitions, its script is new to the connection, or it is no script at all.
     pub(in crate::wire) fn roams(&self, layout: &Layout) -> bool {
         self.transaction().is_some_and(|it| {
-            let sorts = |statement| {
+            let finds_keys = |statement| {
                 let arguments = Arguments::of(statement, it.bucket);
-                arguments.is(0, "sort") || arguments.is(0, "sort_ro")
+                ["sort", "sort_ro", "move", "copy"].iter().any(|name| arguments.is(0, name))
             };
-            it.spans(layout.partitions) || it.statements.iter().any(sorts)
+            it.spans(layout.partitions)
+                || matches!(&self.answer, Answer::Resp(answer) if answer.has_new_script())
+                || it.statements.iter().any(finds_keys)
         })
     }
 

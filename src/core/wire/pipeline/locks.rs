@@ -5,7 +5,7 @@
 //! | a read of named keys | reads and writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a script | calls on any key of its partition, and later ones wait for it |
-//! | a script whose keys span partitions | all calls, and later ones wait |
+//! | a script that is new, spans partitions, or follows one that did | all; later ones wait |
 //! | any call in a linearizable bucket | such calls, and whatever a write would wait for |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
 //! | a write without keys (bucket change, FLUSHDB), BLPOP | all calls, and later ones wait |

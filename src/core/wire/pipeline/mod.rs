@@ -50,6 +50,8 @@ pub struct Pipeline {
     runs: BTreeMap<u64, runs::Run>,
     /// Cleared once a run with a script was aborted, usually for a key that it did not declare.
     scripts_share: bool,
+    /// Set once a script has left the partition of its declared keys.
+    scripts_roam: bool,
     script_limit: runs::ScriptLimit,
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
@@ -118,6 +120,7 @@ impl Pipeline {
             locks: LockTable::default(),
             runs: BTreeMap::new(),
             scripts_share: true,
+            scripts_roam: false,
             script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
             read_keys: ReadKeys::default(),
@@ -195,7 +198,7 @@ impl Pipeline {
         } else if layout.is_some() && (!is_alone || call.may_read_pages()) {
             footprint.serialize_reads();
         }
-        let roams = || layout.is_some_and(|layout| call.roams(layout));
+        let roams = || self.scripts_roam || layout.is_some_and(|layout| call.roams(layout));
         // The calls before the first script have locked no partition, so it waits for all.
         if footprint.has_script() && (self.partitions.is_none() || roams()) {
             self.partitions = layout.map(|layout| layout.partitions);
@@ -258,6 +261,8 @@ impl Pipeline {
         if number < self.first {
             return;
         }
+        self.scripts_roam |=
+            matches!(&*reply, Reply::Evaluated { result, .. } if result.has_roamed);
         let entry = self.entry(number);
         if entry.call.sets.is_some() {
             entry.call.on_reply(slot, reply);

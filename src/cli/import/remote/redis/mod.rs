@@ -168,6 +168,7 @@ fn scan(server: &mut Server, cursor: &[u8]) -> io::Result<(Vec<u8>, Vec<Vec<u8>>
 fn needs_tags(target: &mut Client) -> bool {
     let buckets = target.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
     buckets.is_some_and(|all| !all.iter().any(|it| it.claim("single_partition")))
-        && target.call(&Call::read("INFO")).is_ok_and(|it| it.number("feature_level") < Some(5))
-        && target.call(&Call::read("STATUS")).is_ok_and(|it| it.number("partitions") > Some(1))
+        && target.call(&Call::read("STATUS")).is_ok_and(|it| {
+            it.number("partitions") > Some(1) && it.number("feature_level") < Some(5)
+        })
 }

@@ -22,8 +22,8 @@ use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
-use crate::api::{Expiry, Fault, Rejection};
-use crate::hash::Key;
+use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
+use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
     SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
@@ -40,6 +40,8 @@ const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
 
 /// Reads a key that a script has not declared, if that can be done at once.
 type KeySource<'a> = dyn FnMut(&Key) -> Option<(Key, Option<Stored>)> + 'a;
+/// Finds the placement of another bucket, and the longest value that it takes.
+type BucketSource<'a> = dyn Fn(BucketId) -> Result<(PlacedBucket, u64), Fault> + 'a;
 
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
@@ -49,6 +51,7 @@ pub(crate) struct Keyspace<'k> {
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
     undeclared: Option<&'k mut KeySource<'k>>,
+    pub(super) buckets: Option<&'k BucketSource<'k>>,
     pages: Loader<'k>,
     /// The steps by which the meter was put forward when the run was doomed.
     skipped_steps: Option<u64>,
@@ -138,6 +141,7 @@ impl<'k> Keyspace<'k> {
             keys: states,
             missing: Vec::new(),
             undeclared: None,
+            buckets: None,
             pages: Loader::default(),
             skipped_steps: None,
             listed: Listed::default(),
@@ -162,6 +166,12 @@ impl<'k> Keyspace<'k> {
     /// Lets it read further keys.
     pub(crate) fn with_keys(mut self, source: &'k mut KeySource<'k>) -> Self {
         self.undeclared = Some(source);
+        self
+    }
+
+    /// Lets it move keys to other databases.
+    pub(crate) fn with_buckets(mut self, source: &'k BucketSource<'k>) -> Self {
+        self.buckets = Some(source);
         self
     }
 

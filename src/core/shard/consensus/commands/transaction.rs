@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::workspace::{Effects, Workspace};
-use crate::api::Reply;
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::Transaction;
+use crate::api::{Fault, Reply};
 use crate::causality::Object;
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
@@ -49,9 +49,11 @@ pub(crate) fn run(
         late.push((key.clone(), read));
         Some((key, stored))
     };
+    let buckets = |id| workspace.layout.as_ref().ok_or(Fault::NoBucket)?.destination(id);
     let mut keyspace = workspace
         .load(*environment, transaction.keys.iter(), true)
         .with_pages(source)
+        .with_buckets(&buckets)
         .with_keys(undeclared);
     let value = eval::run(&mut keyspace, transaction);
     let (steps, published) = (keyspace.steps(), keyspace.take_published());
@@ -80,7 +82,7 @@ pub(crate) fn run(
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
     let events = workspace.commit_with_pages(store, effects)?;
     workspace.add_key_events(key_events);
-    Ok(Evaluated { value, published, events }.into_reply())
+    Ok(Evaluated { published, events, ..Evaluated::of(value) }.into_reply())
 }
 
 /// The reply that a retry gets. It has no messages, because the first attempt may have sent them.

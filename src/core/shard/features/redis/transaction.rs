@@ -56,6 +56,7 @@ pub(crate) struct TransactionOp {
     notices: Vec<Notice>,
     /// A script, which may be handed back because it needs other partitions or counts subscribers.
     script: Option<Transaction>,
+    was_handed_back: bool,
     stage: Stage,
 }
 
@@ -286,7 +287,16 @@ impl TransactionOp {
 
     fn new(cx: &mut Context<'_>, origin: Origin, request: Request, stage: Stage) -> Box<Self> {
         let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
-        Box::new(Self { id, origin, request, deadline, notices: Vec::new(), script: None, stage })
+        Box::new(Self {
+            id,
+            origin,
+            request,
+            deadline,
+            notices: Vec::new(),
+            script: None,
+            was_handed_back: false,
+            stage,
+        })
     }
 
     fn on_reply(
@@ -319,12 +329,14 @@ impl TransactionOp {
             }
             (Stage::Spanning, COMMIT, Reply::Evaluated { result, .. }) => {
                 self.renew_deadline(cx);
-                self.publish(cx, redis, *result)
+                let result = Evaluated { has_roamed: self.was_handed_back, ..*result };
+                self.publish(cx, redis, result)
             }
             (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
                 let Some((script, keys)) = self.script.take().zip(spanning_keys(&reply)) else {
                     return cx.finish(self.origin, reply);
                 };
+                self.was_handed_back = true;
                 self.span(cx, script, keys);
                 Some(self)
             }

@@ -169,7 +169,10 @@ impl Run<'_, '_> {
         let stored = |it: &KeyValue| Stored::new(it.kind, it.payload.clone(), it.expiry_ms);
         let keys = fetches.keys.iter().map(|(key, it)| (key, it.value.as_ref().map(stored)));
         let source = &mut |id| fetches.page(id, &mut self.cold);
+        let view = self.cx.view;
+        let buckets = |id| view.upgraded_layout("MOVE")?.destination(id);
         let mut keyspace = Keyspace::new(environment, keys)
+            .with_buckets(&buckets)
             .with_pages(source)
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = run_command(&mut keyspace, command, fetches);
