@@ -4,7 +4,7 @@ use super::admin::describe;
 use super::answer::Body;
 use super::plan::Planner;
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{self, AccessExt, Fault, Op, Request, Role, Session, functions_bucket};
+use crate::api::{self, Fault, Op, Request, Role, Session, functions_bucket};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, functions, script};
 use crate::wire::call::Call;

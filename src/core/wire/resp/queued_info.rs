@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::admin::info::put_info;
 use super::writer::Writer;
+use crate::api::audience::Audience;
 use crate::hash::BucketId;
 use crate::redis::Value;
 use crate::wire::Facts;
@@ -17,6 +18,7 @@ pub(super) struct QueuedInfo {
     /// The position of each INFO among the commands, and its sections.
     pub(super) commands: Vec<(usize, Vec<Bytes>)>,
     pub(super) bucket: BucketId,
+    pub(super) audience: Audience,
 }
 
 impl QueuedInfo {
@@ -27,7 +29,9 @@ impl QueuedInfo {
         writer.array(results.len());
         for (index, result) in results.iter().enumerate() {
             match commands.next_if(|(position, _)| *position == index) {
-                Some((_, sections)) => put_info(writer, (sections, self.bucket), &[], facts),
+                Some((_, sections)) => {
+                    put_info(writer, (sections, self.bucket), &[], self.audience, facts);
+                }
                 None => writer.value(result),
             }
         }

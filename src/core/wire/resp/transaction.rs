@@ -14,7 +14,7 @@ use super::queued_info::{QUEUED_INFO_MAX, QueuedInfo};
 use super::scope::info_sections;
 use super::writer::Writer;
 use crate::api::transaction::{Statement, Transaction, watched_versions};
-use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
+use crate::api::{self, AccessExt, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
@@ -302,7 +302,11 @@ impl Planner {
         for (_, sections) in commands.iter_mut().filter(|_| session.access.scope().is_some()) {
             *sections = info_sections(sections);
         }
-        let body = Body::WithInfo(Box::new(QueuedInfo { commands, bucket: session.bucket }));
+        let body = Body::WithInfo(Box::new(QueuedInfo {
+            commands,
+            bucket: session.bucket,
+            audience: session.audience,
+        }));
         let call = self.run(transaction, session).with_answer(self.answer(body));
         self.transactions.is_paused = true;
         call

@@ -14,7 +14,6 @@ use bytes::Bytes;
 use super::{BroadcastOp, Redis, TransactionOp};
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Statement, Transaction};
 use crate::api::{Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
-use crate::cluster::LayoutExt;
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::functions::{self, FETCH, KEY, Libraries};
 use crate::redis::script::function::is_call;
