@@ -102,6 +102,15 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
 /// A command that needs more subscribes to nothing.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Memory of a shard for tracked keys, in bytes, or a sixteenth of its budget if that is less:
+/// about 250,000 keys. Beyond it, keys are invalidated although they have not changed.
+pub(crate) const TRACKING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Memory for the prefixes that one connection tracks, in bytes: about 800. More are refused.
+pub(crate) const TRACKED_PREFIX_BYTES_MAX: usize = 64 * 1024;
+/// How long a node may be silent before tracking clients must flush their caches, in milliseconds.
+pub(crate) const TRACKING_TIMEOUT_MS: u64 = 2_000;
+/// Bytes of a command that MONITOR shows. The rest is cut off.
+pub(crate) const MONITORED_COMMAND_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
 /// Beyond that, the command fails.
 pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -298,8 +307,8 @@ pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
 pub const PRESSURE_STALL_MS: u64 = 1_000;
 /// Size of one socket read under memory pressure, in bytes.
 pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
-/// Default timeout for a connection's first request, in milliseconds.
-pub const FIRST_REQUEST_MS_DEFAULT: u64 = 60_000;
+/// Default timeout for a connection's first request, in milliseconds. 0 means none.
+pub const FIRST_REQUEST_MS_DEFAULT: u64 = 0;
 /// Default authentication timeout, in milliseconds.
 pub const AUTH_MS_DEFAULT: u64 = 10_000;
 /// Default timeout from a request's first byte to its last, in milliseconds. It also applies

@@ -440,6 +440,8 @@ bugs! {
     AdmissionUnlimited = "admission-unlimited",
     /// A subscription is confirmed while other nodes still believe that its node has none. U2.
     SubscriptionNotAnnounced = "subscription-not-announced",
+    /// A change between the read of a tracked key and the start of its watch is not reported. U4.
+    TrackingRaceIgnored = "tracking-race-ignored",
     /// A replica acknowledges a plain write while its key has an intent.
     WritePassesIntent = "write-passes-intent",
     /// A replica answers a quorum read while its key has an intent.

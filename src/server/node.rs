@@ -567,7 +567,7 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
         format!("client-bytes-max must be at least {}", limits::CLIENT_BYTES_MIN)
     } else {
         let max_wait = [
-            ("first-request-ms", config.first_request_ms),
+            ("first-request-ms", config.first_request_ms.max(1)),
             ("auth-ms", config.auth_ms),
             ("request-ms", config.request_ms),
             ("unread-ms", config.unread_ms),

@@ -188,6 +188,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("Z1 Z2", extras.converters > 0),
         ("CF1 CF2", extras.consumers > 0),
         ("U1 U2 U3", extras.subscribers > 0),
+        ("U4", extras.trackers > 0),
         ("OL1 OL2", books.checked.contains("OL1")),
         ("V2", extras.probers > 0),
         ("V3", !truth.sites.is_empty() && !extras.is_rehearsal),

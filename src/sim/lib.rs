@@ -61,6 +61,7 @@ mod spanning;
 pub mod strength;
 mod subscribers;
 mod trace;
+mod trackers;
 mod transactions;
 mod world;
 

@@ -55,7 +55,8 @@ HARMLESS = re.compile(
     r"|sunsubscribe|waitaof|pubsub shardnumsub|role|sentinel .*"
     r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
-    r"|tracking|unblock)|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
+    r"|caching|tracking|trackinginfo|unblock)"
+    r"|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
     r"|cluster (countkeysinslot|getkeysinslot|help|info|keyslot|myid|nodes|shards|slots)"
     r"|(memory|object|xgroup|xinfo) help"
 )

@@ -178,6 +178,9 @@ pub enum Notice {
     CountReceivers(Bytes),
     /// Answer: the ids of snapshots. It is the only notice of its broadcast. From feature level 5.
     Cut(CutQuestion),
+    /// Waits until the shard can serve a tracking client. It is the only notice of its broadcast,
+    /// and is never sent to another node.
+    AwaitTracking,
 }
 
 impl Transaction {
@@ -260,6 +263,7 @@ impl Broadcast {
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
             | Notice::Cut(_)
+            | Notice::AwaitTracking
             | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()

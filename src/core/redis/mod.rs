@@ -30,6 +30,7 @@ pub mod rdb;
 pub(crate) mod receivers;
 pub(crate) mod script;
 pub(crate) mod sentinel;
+pub mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod wanted;
 pub(crate) mod whole;

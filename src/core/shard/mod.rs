@@ -41,6 +41,7 @@ pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::survey::SurveyMessage;
+pub use protocol::tracking::TrackingMessage;
 pub use protocol::{
     ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, LEDGER_BUCKET,
     Late, Message, Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt,

@@ -63,6 +63,7 @@ pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Admitted, Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Part, Served};
+pub use resp::{ClientAddress, ModeEvent, Stale};
 pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;
@@ -176,18 +177,22 @@ impl Connection {
     /// nothing more is read. After a WATCH, the first EVAL of a script, or a CLIENT command on
     /// connections, nothing is read until that call is answered.
     pub fn decode(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
-        let mut call = self.next_call(now, buffer);
+        let is_monitored = self.is_monitored();
+        let mut call = self.next_call(now, buffer, is_monitored);
         if let Some(call) = &mut call {
             call.decoded_at = now;
             call.timeline.work = diagnostics::Work::of(call);
             self.last = Some((call.command, now));
             self.session.note_call();
             self.sample(call, now);
+            if is_monitored {
+                self.show_to_monitors(call, now);
+            }
         }
         call
     }
 
-    fn next_call(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
+    fn next_call(&mut self, now: Mono, buffer: &mut BytesMut, is_monitored: bool) -> Option<Call> {
         if let Codec::Undecided { searched } = &mut self.codec {
             let line_bytes_max = if self.session.access.is_authenticated() {
                 INLINE_BYTES_MAX
@@ -209,7 +214,10 @@ impl Connection {
             Codec::Undecided { .. } => None,
             Codec::Json(decoder) => decoder.next(now, buffer, &mut self.session),
             Codec::Resp(_) if self.split.is_some() => None,
-            Codec::Resp(decoder) => decoder.next(now, buffer, &mut self.session),
+            Codec::Resp(decoder) => {
+                decoder.set_monitored(is_monitored);
+                decoder.next(now, buffer, &mut self.session)
+            }
         }
     }
 
@@ -356,6 +364,8 @@ impl Connection {
             }
         }
         replies.hide_expired(facts.now.unix_ms);
+        let is_muted =
+            self.codec.modes().is_some().then(|| self.before_answer(&answer, &replies, facts));
         if let Some(counters) = &self.counters {
             counters.count_reads(replies.hits_and_misses());
         }
@@ -372,6 +382,9 @@ impl Connection {
             let answered = Answered::of(out.get(start..).unwrap_or_default());
             counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
             self.log_if_slow(excerpt, (decoded_at, &timeline), facts);
+        }
+        if let Some(is_muted) = is_muted {
+            self.after_answer(is_muted, start, out);
         }
     }
 }

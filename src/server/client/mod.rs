@@ -13,6 +13,7 @@ mod discovery;
 pub(super) mod large_writes;
 mod output;
 pub(super) mod per_address;
+pub(super) mod pushes;
 pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;

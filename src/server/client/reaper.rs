@@ -101,7 +101,9 @@ fn check_timeouts(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, ti
     if socket.client.borrow_mut().on_sweep() {
         settle(shell, slot, socket);
     }
-    let activity = socket.client.borrow().activity();
+    let mut activity = socket.client.borrow().activity();
+    // A TLS handshake has as long as a request.
+    activity.is_partial |= socket.is_handshaking();
     let Some(overdue) = socket.watch.borrow_mut().check_timeouts(now, activity, timeouts) else {
         return socket.raise_low_water();
     };

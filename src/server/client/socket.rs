@@ -281,6 +281,9 @@ impl Shell {
             socket.wakeup.notify_one();
         }
         let mut client = socket.client.borrow_mut();
+        if let Some(events) = client.codec.take_mode_events() {
+            self.on_mode_events(self.address(slot, socket), events);
+        }
         if let Some(query) = client.clients_call().and_then(ClientsCall::take_query) {
             socket.survey_result.set(Some(self.begin_survey(query, socket.connection)));
             socket.wakeup.notify_one();
@@ -446,6 +449,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.count_blocked(&socket, false);
     let next_request = socket.client.borrow().next_request();
     shell.end_subscriptions(slot);
+    shell.end_tracking(slot);
     shell.release_client_memory(&socket);
     shell.end_priority(slot);
     shell.leave_throttle(slot, &socket.client.borrow());
@@ -491,6 +495,10 @@ impl ClientSocket {
         if !self.listed.replace(true) {
             touched.push(slot);
         }
+    }
+
+    pub(super) fn is_handshaking(&self) -> bool {
+        self.transport.as_ref().is_some_and(|transport| transport.borrow().is_handshaking())
     }
 
     /// Raises the socket's low-water mark to the bytes needed for progress.

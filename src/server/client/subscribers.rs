@@ -164,7 +164,7 @@ impl Shell {
         self.socket(slot).filter(|socket| !socket.broken.get())
     }
 
-    fn disconnect_for_memory(&self, socket: &ClientSocket) {
+    pub(super) fn disconnect_for_memory(&self, socket: &ClientSocket) {
         log!(WARN,
             node = %self.shared.name,
             "disconnected a subscriber, because too many messages were waiting to be read"
@@ -173,7 +173,7 @@ impl Shell {
         self.disconnect(socket);
     }
 
-    fn disconnect(&self, socket: &ClientSocket) {
+    pub(super) fn disconnect(&self, socket: &ClientSocket) {
         socket.client.borrow_mut().close();
         socket.client.borrow_mut().outgoing.abandon();
         self.update_client_memory(socket);

@@ -39,6 +39,7 @@ use super::readers::bytes_of;
 use crate::client::Client;
 use crate::client::admission::Permit;
 use crate::client::large_writes::WaitQueue;
+use crate::client::pushes::{Push, Pushes};
 use crate::client::reaper::sweep;
 use crate::client::slab::Slab;
 use crate::client::socket::{ClientSocket, READ_BYTES, drain};
@@ -84,6 +85,8 @@ pub(crate) enum Mail {
     Client { stream: std::net::TcpStream, connection: u64, permit: Permit },
     /// A client asks about the connections of the node.
     Survey(Arc<Survey>),
+    /// Something for a connection that tracks keys or monitors commands.
+    Push(wire::ClientAddress, Box<Push>),
     /// The clients of these blocked requests do not wait any longer. Any shard may hold them.
     EndWaits(Vec<Ticket>),
     /// A request of an HTTP client.
@@ -110,6 +113,7 @@ pub(crate) struct Shell {
     /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
     ended_waits: RefCell<BTreeSet<Ticket>>,
     pub(crate) subscriptions: RefCell<NewSubscriptions>,
+    pub(crate) pushes: Pushes,
     pub(crate) sentinel: RefCell<SentinelWatch>,
     pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
@@ -165,6 +169,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         touched: RefCell::default(),
         ended_waits: RefCell::default(),
         subscriptions: RefCell::default(),
+        pushes: Pushes::default(),
         sentinel: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Rc::default(),
@@ -253,7 +258,11 @@ impl Shell {
         let now = shared.clock.now();
         let (dropped, evicted) = (worker.conflicts_dropped(), worker.evicted());
         self.pass_subscriptions(worker);
+        self.pass_interests(worker);
         step(worker, now, taken, turn);
+        if let Some(all) = worker.shard_mut().take_invalidations() {
+            self.invalidate(all, &mut self.touched.borrow_mut());
+        }
         worker.end_waits(&self.ended_waits.take());
         if worker.evicted() > evicted {
             shared.stats.gauges.add_evicted_keys(worker.evicted() - evicted);
@@ -400,6 +409,7 @@ impl Shell {
                 self.accept(stream, connection, permit);
             }
             Mail::Survey(survey) => self.on_survey(&survey),
+            Mail::Push(to, push) => self.on_push(to, *push, &mut self.touched.borrow_mut()),
             Mail::EndWaits(tickets) => self.ended_waits.borrow_mut().extend(tickets),
             Mail::Local(request, sender) => {
                 let now = self.shared.clock.mono();

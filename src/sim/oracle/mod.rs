@@ -72,6 +72,7 @@
 //!   subscribers as `PUBLISH` reports, and in a healthy cluster all.
 //! * U3: a key with a TTL has only the keyspace events `set`, `expire` and `expired`, and in a
 //!   healthy cluster with right clocks each once.
+//! * U4: if a quorum read contradicts what a tracking client has cached, that is soon invalidated.
 //! * W1: recovery finds everything that was durable.
 //! * W2: a log torn at any byte is not reported as corrupt.
 //! * W3: a corrupt value is never returned or replicated.

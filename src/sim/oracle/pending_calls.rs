@@ -77,6 +77,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Tracking(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
@@ -178,6 +179,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Tracking(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }

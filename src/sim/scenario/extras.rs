@@ -46,6 +46,8 @@ pub struct Extras {
     pub(crate) sync_bytes_per_s: u64,
     /// Redis clients that subscribe to the messages of one more.
     pub(crate) subscribers: u8,
+    /// Redis clients that cache the keys which one more writes.
+    pub(crate) trackers: u8,
     /// Redis clients that all send a long pipeline at once.
     pub(crate) flooders: u8,
     /// The commands of each such pipeline.
@@ -101,6 +103,7 @@ pub impl Options {
             || self.search
             || self.log.transactions > 0
             || self.log.extras.chain_writers > 0
+            || self.log.extras.trackers > 0
             || self.log.extras.ring_probers > 0
             || self.log.extras.flooders > 0
             || self.log.extras.spanning > 0

@@ -77,7 +77,7 @@ impl Options {
     }
 
     /// The workloads that need more than level 1: the level, the setting and its value.
-    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 11] {
+    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 12] {
         let extras = &mut self.log.extras;
         [
             (2, "transactions", &mut self.log.transactions),
@@ -92,6 +92,7 @@ impl Options {
             (3, "consumers", &mut extras.consumers),
             (4, "converters", &mut extras.converters),
             (5, "chain_writers", &mut extras.chain_writers),
+            (5, "trackers", &mut extras.trackers),
         ]
     }
 }

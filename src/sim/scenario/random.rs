@@ -34,6 +34,8 @@ const SITES_STREAM: u64 = 0x0073_6974_6573_2121;
 const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
 /// The same for the chains of writes.
 const CHAIN_STREAM: u64 = 0x6368_6169_6e73_2121;
+/// The same for client tracking.
+const TRACKING_STREAM: u64 = 0x7472_6163_6b69_6e67;
 /// The same for the bucket that is converted.
 const CONVERSION_STREAM: u64 = 0x636f_6e76_6572_7421;
 /// The same for the consumers of the change feed.
@@ -87,6 +89,9 @@ pub impl Scenario {
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CACHE_STREAM).random_ratio(1, 6) {
             options.log.extras.cachers = 3;
+        }
+        if Xoshiro256PlusPlus::seed_from_u64(seed ^ TRACKING_STREAM).random_ratio(1, 5) {
+            options.log.extras.trackers = 2;
         }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CHAIN_STREAM).random_ratio(1, 5) {
             options.log.extras.chain_writers = 3;

@@ -82,6 +82,11 @@ impl Session {
         self.waiting.taken += 1;
     }
 
+    /// The numbers of the calls that are not answered yet.
+    pub(crate) fn pending_calls(&self) -> std::ops::Range<u64> {
+        self.waiting.answered..self.waiting.taken
+    }
+
     /// Records that the oldest pending call was answered.
     pub fn note_answer(&mut self) {
         self.waiting.answered += 1;

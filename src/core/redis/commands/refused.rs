@@ -52,7 +52,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Later(OWN), &["kv.ring"]),
     (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
-    (Later(ADMIN), &["latency", "lolwut", "monitor"]),
+    (Later(ADMIN), &["latency", "lolwut"]),
     (Never(DATABASES), &["swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
 ];

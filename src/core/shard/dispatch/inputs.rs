@@ -298,6 +298,9 @@ impl Features {
             Message::Chunks(request) => serving::on_request(cx, from, request),
             Message::Content(message) => compare::on_request(cx, from, &message),
             Message::Survey(it) => serve::survey::on_request(cx, &self.anti_entropy, from, &it),
+            Message::Tracking(message) => {
+                self.redis.tracking.get_or_insert_default().on_message(cx, from, *message);
+            }
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -382,7 +385,7 @@ impl Features {
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
     /// waited for newly released keys.
-    fn run_loopback(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn run_loopback(&mut self, cx: &mut Context<'_>) {
         loop {
             self.consensus.client.start_submitted(cx);
             if let Some((token, queue)) = cx.queues.freed.pop_front() {
@@ -483,6 +486,9 @@ impl Features {
         for id in cx.operations.ids() {
             self.notify(cx, id, Event::ViewChange);
             self.consensus.client.start_submitted(cx);
+        }
+        if let Some(tracking) = &mut self.redis.tracking {
+            tracking.on_view(cx);
         }
         conversion::on_view(cx, self.consensus.page_bytes);
         for (from, message) in self.ring.release_fenced(cx) {

@@ -7,6 +7,7 @@ pub(crate) mod observers;
 mod requests;
 mod responses;
 pub(crate) mod review;
+mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
@@ -304,6 +305,7 @@ impl Shard {
             + self.features.consensus.page_cache.memory_bytes()
             + self.shared.partitions.chunked.counts.memory_bytes()
             + self.features.redis.script_bytes()
+            + self.features.redis.tracking.as_ref().map_or(0, |it| it.memory_bytes())
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();

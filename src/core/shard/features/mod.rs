@@ -9,6 +9,7 @@ pub(crate) mod notifications;
 pub(crate) mod redis;
 pub(crate) mod search;
 mod spanning;
+pub(crate) mod tracking;
 
 pub(crate) use admin::bootstrap::Bootstrap;
 pub(crate) use changes::{ChangesOp, Journal};

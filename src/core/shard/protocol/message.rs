@@ -12,6 +12,7 @@ pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
 use super::survey::SurveyMessage;
+use super::tracking::TrackingMessage;
 use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
     Attempt, BatchKind, Cause, Command, Fault, Holding, Item, Op, Reply, Request, RequestId, Scan,
@@ -320,6 +321,8 @@ pub enum Message {
     Content(Box<ContentMessage>),
     /// A question about many partitions, or its answer. Sent from feature level 5 on.
     Survey(Box<SurveyMessage>),
+    /// Client tracking.
+    Tracking(Box<TrackingMessage>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -605,6 +608,7 @@ impl Message {
             Self::Confirm(message) => message.route(),
             Self::Content(message) => message.route(),
             Self::Survey(message) => message.route(),
+            Self::Tracking(message) => message.route(),
             Self::Chunks(request) => Route::Partition(request.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }

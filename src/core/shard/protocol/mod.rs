@@ -18,6 +18,7 @@ pub(crate) mod search;
 pub(crate) mod stamp;
 pub(crate) mod steps;
 pub(crate) mod survey;
+pub(crate) mod tracking;
 
 pub(crate) use self::ring::{Cursor, Requests, RequestsPage, RingMessage};
 pub(crate) use crate::seq::Seq;

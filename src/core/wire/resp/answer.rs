@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::admin::clients::ClientsCall;
 use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
+use super::modes::options::Enabling;
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::{self, Sums};
 use super::queued_info::QueuedInfo;
@@ -53,6 +54,7 @@ pub(super) enum Body {
     Sentinel(Box<sentinel::Question>),
     ClientId,
     Clients(Box<ClientsCall>),
+    Tracking(Box<Enabling>),
     /// WAIT, which fails with fewer further copies than `required`. The decoder replaces it.
     Wait {
         required: i64,
@@ -152,11 +154,18 @@ impl Answer {
 
     /// Its query on the connections of the node, if it has one.
     pub(in crate::wire) fn clients(&self) -> Option<&ClientsCall> {
+        if let Body::Tracking(enabling) = &self.body {
+            return enabling.target.as_ref();
+        }
         if let Body::Clients(call) = &self.body { Some(call) } else { None }
     }
 
     pub(in crate::wire) fn clients_mut(&mut self) -> Option<&mut ClientsCall> {
-        if let Body::Clients(call) = &mut self.body { Some(call) } else { None }
+        let body = &mut self.body;
+        if let Body::Tracking(enabling) = body {
+            return enabling.target.as_mut();
+        }
+        if let Body::Clients(call) = body { Some(call) } else { None }
     }
 
     /// The values that it shows whatever their type is.
@@ -285,6 +294,7 @@ fn one(
             transaction::put_evaluated(writer, reply)
         }
         (Body::Sums(sums), _) => sums.put(writer, reply),
+        (Body::Tracking(enabling), _) => enabling.put(writer, reply),
         (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
             config::put_unchanged(writer, it, fault, facts);
         }

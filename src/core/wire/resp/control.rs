@@ -30,6 +30,7 @@ impl Planner {
             Control::Discard => self.discard()?,
             Control::Watch => self.watch(arguments, session)?,
             Control::Unwatch => self.unwatch(),
+            Control::Monitor => self.monitor(),
             Control::Publish => self.publish(arguments, session)?,
             Control::Pubsub => self.pubsub(command, arguments, session)?,
             Control::Script => self.script(command, arguments, session)?,
@@ -72,11 +73,7 @@ impl Planner {
                 self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?
             }
             Control::Wait => self.immediate(wait::plan(arguments)?),
-            Control::Client => {
-                let body = node::client(&mut self.client, &session.access, command, arguments)?;
-                self.transactions.pause_for(&body);
-                self.immediate(body)
-            }
+            Control::Client => self.client(command, arguments, session)?,
             Control::Subscribe => {
                 self.change(|it| it.subscriptions.subscribe(command.name, arguments))?
             }
@@ -84,6 +81,21 @@ impl Planner {
                 self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?
             }
         })
+    }
+
+    fn client(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
+        let subcommand = describe::subcommand(command, arguments)?;
+        if let Some(call) = self.client_mode(subcommand, arguments, session)? {
+            return Ok(call);
+        }
+        let body = node::client(&mut self.client, &session.access, command, arguments)?;
+        self.transactions.pause_for(&body);
+        Ok(self.immediate(body))
     }
 
     /// Changes the connection, and answers in the protocol version that it has afterwards.

@@ -10,6 +10,7 @@ use crate::api::{Fault, Port};
 use crate::redis::Arguments;
 use crate::redis::commands::{Command, Control, Route};
 use crate::redis::sentinel::is_sentinel_topic;
+use crate::redis::tracking;
 
 /// The commands that concern only the connection, or whose requests `wire/scope.rs` confines.
 const CONTROLS: &[Control] = &[
@@ -48,8 +49,8 @@ const CONTROLS: &[Control] = &[
 const SUBCOMMANDS: &[(Control, &str)] = &[
     (
         Control::Client,
-        "getname getredir help id info kill list no-evict no-touch reply setinfo setname tracking \
-         unblock",
+        "caching getname getredir help id info kill list no-evict no-touch reply setinfo setname \
+         tracking trackinginfo unblock",
     ),
     (Control::Cluster, "countkeysinslot getkeysinslot help info keyslot myid nodes shards slots"),
     (Control::Command, "count docs getkeys help info list"),
@@ -86,7 +87,8 @@ pub(super) fn check(
             || audience.is_sentinel() && name == b"*"
     };
     let names = (1..arguments.len()).map(|index| arguments.at(index));
-    let mut names = names.filter(|name| !is_for_keys(name) && !is_for_sentinel(name));
+    let mut names = names
+        .filter(|name| !is_for_keys(name) && *name != tracking::CHANNEL && !is_for_sentinel(name));
     if command.name == "psubscribe" {
         names.try_for_each(|pattern| scope.check_pattern(pattern))
     } else if command.is(Control::Subscribe) {

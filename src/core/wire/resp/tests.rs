@@ -299,9 +299,9 @@ fn words_that_do_not_fit_are_errors_and_the_connection_stays() {
         &["CONFIG", "SET", "a", "b"],
         &["CLIENT", "KILL", "ID", "0"],
         &["CLIENT", "MAINT_NOTIFICATIONS", "ON"],
-        &["CLIENT", "TRACKING", "ON"],
+        &["CLIENT", "TRACKING", "ON", "PREFIX", "a"],
         &["COMMAND", "NOPE"],
-        &["CLIENT", "REPLY", "OFF"],
+        &["CLIENT", "REPLY", "NEVER"],
     ] {
         let mut world = World::new();
         assert!(world.say(&command(words)).starts_with("-ERR "), "{words:?}");

@@ -140,6 +140,7 @@ impl Transactions {
                 | Body::Evaluated { resumes: true }
                 | Body::WithInfo(_)
                 | Body::Clients(_)
+                | Body::Tracking(_)
                 | Body::KeyspaceEvents(_, None)
         );
     }
@@ -147,7 +148,8 @@ impl Transactions {
     /// Pauses the decoding behind a command that must see the connection as it is now, or that
     /// changes what the next ones do.
     pub(super) fn pause_for(&mut self, body: &Body) {
-        self.is_paused |= matches!(body, Body::Clients(_) | Body::KeyspaceEvents(_, None));
+        self.is_paused |=
+            matches!(body, Body::Clients(_) | Body::Tracking(_) | Body::KeyspaceEvents(_, None));
     }
 
     /// The commands since MULTI, and their memory.

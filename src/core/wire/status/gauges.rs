@@ -119,12 +119,14 @@ impl Gauges {
     pub(in crate::wire) fn traffic(&self) -> Traffic<u64> {
         let mut total = Traffic::<u64>::default();
         for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
-            let Traffic { received_bytes, sent_bytes, hits, misses, blocked } = &counters.traffic;
+            let Traffic { received_bytes, sent_bytes, hits, misses, blocked, tracking } =
+                &counters.traffic;
             total.received_bytes += received_bytes.get();
             total.sent_bytes += sent_bytes.get();
             total.hits += hits.get();
             total.misses += misses.get();
             total.blocked += blocked.get();
+            total.tracking += tracking.get();
         }
         total
     }

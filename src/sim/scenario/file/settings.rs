@@ -219,6 +219,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
     // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
+    // Further clients that cache keys with `CLIENT TRACKING`, while one more writes them.
+    setting("random", "trackers", (0, 8), |o| Slot::Byte(&mut o.log.extras.trackers)),
     // Further clients that all send a pipeline at once: in turn SETs, large SETs, DELs, HSETs,
     // scripts and PUBLISH. A healthy cluster must then report no unknown outcome (OL1).
     setting("random", "flooders", (0, 64), |o| Slot::Byte(&mut o.log.extras.flooders)),

@@ -80,8 +80,8 @@ impl Redis {
                 self.scripts.clear();
                 0
             }
-            // `census::answer` and `cut::begin` answer these.
-            Notice::Census { .. } | Notice::Cut(_) => 0,
+            // `census::answer`, `cut::begin` and `Redis::begin` answer these.
+            Notice::Census { .. } | Notice::Cut(_) | Notice::AwaitTracking => 0,
             Notice::CountKeys(bucket) => {
                 count_live(cx, *bucket, |table, id, it| table.count(id, it))
             }

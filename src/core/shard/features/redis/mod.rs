@@ -19,6 +19,8 @@ mod scripts;
 mod subscriptions;
 mod transaction;
 
+use super::tracking::Tracking;
+use crate::api::transaction::Notice;
 use crate::api::{Command, Fault, Op, Request};
 use crate::hash::BucketId;
 use crate::shard::calls::Context;
@@ -39,6 +41,8 @@ pub(crate) struct Redis {
     scripts: Scripts,
     functions: functions::Functions,
     leases: leases::Leases,
+    /// `None` while no client tracks keys.
+    pub(crate) tracking: Option<Box<Tracking>>,
 }
 
 impl Redis {
@@ -49,6 +53,7 @@ impl Redis {
             subscriptions,
             scripts,
             functions: functions::Functions::default(),
+            tracking: None,
             leases: leases::Leases::default(),
         }
     }
@@ -83,6 +88,10 @@ impl Redis {
         let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
         let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
         if let Command::Broadcast(broadcast) = &*command {
+            if broadcast.notices == [Notice::AwaitTracking] {
+                let tracking = self.tracking.get_or_insert_default();
+                return tracking.await_leases(cx, origin, request.left_ms);
+            }
             return BroadcastOp::begin(cx, self, origin, broadcast, request.left_ms);
         }
         let Command::Transaction(transaction) = *command else {

@@ -18,6 +18,7 @@ pub(crate) mod locks;
 pub(crate) mod member_counts;
 pub(crate) mod open_rounds;
 pub(crate) mod owned;
+pub(crate) mod recent;
 mod removals;
 mod retry_markers;
 pub(crate) mod schedule;

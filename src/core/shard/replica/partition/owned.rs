@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::chunk_owners::Owners;
 use super::expiry::ExpirySchedule;
+use super::recent::RecentChanges;
 use super::stream::{ChangeStream, Changed};
 use crate::causality::{Actor, Dot, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
@@ -32,6 +33,8 @@ pub(crate) struct Partitions {
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
+    /// `None` while no client tracks keys.
+    pub(crate) recent: Option<Box<RecentChanges>>,
     pub(crate) chunked: Owners,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
@@ -196,6 +199,9 @@ impl Partitions {
                 deleted.push(record.key.token);
             }
             self.expiring.track(record);
+            if let Some(recent) = &mut self.recent {
+                recent.on_put(record);
+            }
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);

@@ -110,7 +110,7 @@ fn clients_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("connected_clients:{}", facts.connections));
     put_line(text, format_args!("maxclients:{}", facts.config.connections_max));
     put_line(text, format_args!("blocked_clients:{}", facts.gauges.traffic().blocked));
-    put_line(text, format_args!("tracking_clients:0"));
+    put_line(text, format_args!("tracking_clients:{}", facts.gauges.traffic().tracking));
 }
 
 /// Clients wait while `loading` is 1, which it is until the node has joined a cluster.

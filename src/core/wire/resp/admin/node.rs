@@ -109,9 +109,6 @@ pub(in crate::wire::resp) fn client(
         name @ ("info" | "kill" | "list" | "unblock") => clients::plan(name, arguments, access)?,
         "no-evict" | "no-touch" if arguments.is(2, "on") || arguments.is(2, "off") => Body::Done,
         "no-evict" | "no-touch" => return Err(syntax_error()),
-        "reply" if arguments.is(2, "on") => Body::Done,
-        "tracking" if arguments.is(2, "off") => Body::Done,
-        "getredir" => Body::Number(-1),
         "help" => Body::Help(command),
         _ => return Err(describe::unknown_subcommand(command, arguments)),
     };

@@ -49,7 +49,7 @@ pub(in crate::wire) struct Decoder {
     command_bytes: usize,
     /// The error for the current command, whose bytes are discarded as they arrive.
     refused: Option<Fault>,
-    planner: Planner,
+    pub(super) planner: Planner,
     /// The client is not authenticated yet, so tight size limits apply.
     is_stranger: bool,
 }
@@ -185,7 +185,9 @@ impl Decoder {
         let call = match self.refused.take() {
             Some(fault) => {
                 self.planner.transactions.on_refusal();
-                self.planner.refuse(fault)
+                let call = self.planner.refuse(fault);
+                self.planner.note(&call, None, session, now);
+                call
             }
             None => self.planner.plan(arguments, session, now),
         };
@@ -225,6 +227,15 @@ impl Decoder {
         self.planner.subscriptions.on_answer(&answer.body);
     }
 
+    pub(in crate::wire) fn set_monitored(&mut self, is_monitored: bool) {
+        self.planner.is_monitored = is_monitored;
+    }
+
+    /// What monitors are to see of the last command.
+    pub(in crate::wire) fn take_monitored(&mut self) -> Option<String> {
+        self.planner.monitored.take()
+    }
+
     /// The name that the client has given itself; empty if none.
     pub(in crate::wire) fn client_name(&self) -> &Bytes {
         &self.planner.client.name
@@ -235,6 +246,9 @@ impl Decoder {
         info.settings = self.planner.client.clone();
         (info.channels, info.patterns, info.shard_channels) = self.planner.subscriptions.counts();
         info.queued = self.planner.transactions.queued();
+        if let Some(modes) = &self.planner.modes {
+            modes.describe(info);
+        }
         info.command = info.command.map(|(name, _)| (name, self.planner.subcommand));
     }
 
