@@ -20,6 +20,7 @@ source "$(dirname "$0")/../harness/lib.sh"
 table='clients busy    clients.sh
 clients busy    cluster_clients.sh
 clients busy    libraries.sh
+clients busy    caches.sh
 clients busy    python.sh
 queues  busy    queues.sh
 queues  busy    queues/faults.py
