@@ -49,6 +49,12 @@ impl RoundId {
         Self(hash & !SERIAL_MASK | serial & SERIAL_MASK)
     }
 
+    /// The round of an intent that follows this dot in the log of a lone replica, which broadcasts
+    /// nothing.
+    pub(crate) fn after(last: Dot) -> Self {
+        Self::new([u64::MAX, last.actor.0, 0], last.seq)
+    }
+
     /// The marker that deletes the values of this round.
     pub(crate) fn deleting_marker(self) -> Dot {
         Dot { actor: Actor(self.0 & !SERIAL_MASK), seq: FIRST + (self.0 & SERIAL_MASK) }

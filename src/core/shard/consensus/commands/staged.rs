@@ -14,7 +14,7 @@ use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
 use crate::api::transaction::absent_at;
-use crate::causality::{ActorExt, Dot, Object, reconcile};
+use crate::causality::{ActorExt, Dot, Object, RoundId, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
 use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
@@ -119,7 +119,12 @@ impl Workspace {
             draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
-            let object = draft.object(&key).clone();
+            let mut object = draft.object(&key).clone();
+            if self.round.is_none()
+                && let Some(entry) = object.entries.first_mut()
+            {
+                entry.set_round(RoundId::after(self.last()));
+            }
             writes.push(StagedWrite { key, object, generation, basis_lasts_until_ms });
         }
         Ok(Staged {

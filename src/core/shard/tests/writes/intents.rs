@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::api::transaction::Statement;
 use crate::api::{
     BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, WriteContext,
 };
+use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
 use crate::redis::transaction::Builder;
@@ -130,15 +132,39 @@ fn shown(reply: &Reply) -> &[u8] {
 fn a_quorum_read_waits_for_an_intent_and_other_reads_do_not() {
     for replicas in 1..=3 {
         let mut world = commit(cluster(replicas, 1), &["INCR"]);
-        for level in [Consistency::One, Consistency::Local] {
-            assert_eq!(shown(&world.call(4, at(level, get(&locked())))), b"1");
-        }
+        assert_eq!(shown(&world.call(4, at(Consistency::One, get(&locked())))), b"1");
         assert!(matches!(world.call(4, get(&key_in(4, "free"))), Reply::Read(_)));
         // Two reads of one turn would share a confirmation.
         let other = ask_patiently(&mut world, 4, get(&locked()));
         assert_eq!(shown(&reply_after_cut(&mut world, 4, get(&locked()))), b"2");
         assert_eq!(shown(&world.replies[&other]), b"2");
     }
+}
+
+#[test]
+fn requests_at_local_do_not_wait_in_a_site_that_is_cut_off() {
+    let faults = Faults { delay_us: 300, sync_us: 100, ..Faults::default() };
+    let mut world = World::new(1, 6, 1, 3, PARTITIONS, faults);
+    let mut roles = world.layout.roles.clone();
+    for (index, role) in roles.values_mut().enumerate() {
+        role.zone = qualified_zone(&format!("s{}", index / 3), "z");
+    }
+    let layout = Layout::bootstrap(world.layout.cluster, PARTITIONS, 3, roles);
+    world.layout = Arc::new(Layout { feature_level: world.layout.feature_level, ..layout });
+    (0..6).for_each(|node| world.crash(node));
+    world.heal();
+    assert!(world.call(0, transaction(&["INCR"])).has_written());
+    pass(&mut world, 5_000);
+    world.ask(0, 0, transaction(&["INCR"]));
+    while open_intents(&world) == 0 {
+        assert!(world.step_once());
+    }
+    world.cut.extend((0..3).flat_map(|low| (3..6).map(move |high| (low, high))));
+    assert_eq!(shown(&world.call(4, at(Consistency::Local, get(&locked())))), b"1");
+    assert!(world.call(4, at(Consistency::Local, set("7"))).has_written());
+    assert_eq!(open_intents(&world), 1);
+    heal(&mut world);
+    assert_eq!(shown(&world.call(0, get(&locked()))), b"7");
 }
 
 #[test]
@@ -179,7 +205,6 @@ fn a_write_that_an_intent_outlasts_is_unknown_and_says_why() {
 fn a_write_that_does_not_wait_is_not_undone() {
     let writes = [
         (at(Consistency::One, set("7")), Some("7")),
-        (at(Consistency::Local, set("7")), Some("7")),
         (at(Consistency::One, delete(&locked())), None),
     ];
     for (write, expected) in writes {
@@ -193,6 +218,19 @@ fn a_write_that_does_not_wait_is_not_undone() {
                 assert_eq!(found.as_deref(), expected, "{replicas} {line} {write:?}");
             }
         }
+    }
+}
+
+#[test]
+fn a_delete_at_one_spares_the_next_transaction() {
+    for replicas in [1, 3] {
+        let mut world = commit(cluster(replicas, 1), &["INCR"]);
+        world.call(4, at(Consistency::One, delete(&locked())));
+        world.cut.clear();
+        let next = Request { left_ms: 20_000, ..transaction(&["INCR"]) };
+        assert!(world.call(COORDINATOR, next).has_written());
+        heal(&mut world);
+        assert_eq!(value(&mut world, 4, &locked()).as_deref(), Some("1"), "{replicas}");
     }
 }
 
