@@ -70,6 +70,12 @@ impl Commit {
     ) -> Self {
         let stores_result = subject.has_given_id() && !matches!(plan.reply, Reply::Fault(_));
         if !stores_result && !plan.writes() {
+            // A session must never see less than it has read here.
+            if let Reply::Evaluated { result, .. } = &mut plan.reply
+                && rounds.request.session.is_some()
+            {
+                result.events = fetches.events();
+            }
             let (commit, shares) = Self::new(cx, rounds, plan, (home, Phase::Validating));
             commit.validate(cx, (subject, rounds), shares, fetches);
             return commit;
@@ -256,6 +262,9 @@ fn must_be_applied(cx: &Context<'_>, subject: &Subject, rounds: &Rounds) -> bool
 
 /// Adds the dots of the writes to a reply.
 pub(super) fn with_events(mut reply: Reply, all: Vec<(PartitionId, Dot)>) -> Reply {
+    if all.is_empty() {
+        return reply;
+    }
     if let Reply::Evaluated { result, .. } = reply {
         return Evaluated { events: all, ..*result }.into_reply();
     }

@@ -14,7 +14,7 @@ use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Op, Outcome, Reply, Request};
-use crate::causality::{Actor, Dot};
+use crate::causality::Actor;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::legacy;
 use crate::redis::{Evaluated, Value, receivers};
@@ -271,7 +271,7 @@ impl SpanningOp {
             Goal::Lock => fetches.keys.keys().for_each(|key| _ = plan.lock(fetches, key)),
             Goal::RecordWatchFailure => {}
             Goal::Replay(first) => {
-                let reply = with_events((**first).clone(), events_in(fetches));
+                let reply = with_events((**first).clone(), fetches.events());
                 return self.end(cx, reply);
             }
         }
@@ -378,8 +378,12 @@ impl SpanningOp {
 
     fn answer(&mut self, cx: &mut Context<'_>, reply: Reply) {
         let Some(origin) = self.origin.take() else { return };
-        let is_refused = matches!(&reply, Reply::Fault(it) if it.outcome() == Outcome::Refused);
-        cx.spanning.aborts += u64::from(is_refused);
+        if let Reply::Fault(fault) = &reply
+            && fault.outcome() == Outcome::Refused
+            && receivers::uncounted(fault).is_none()
+        {
+            cx.spanning.aborts += 1;
+        }
         cx.answer(origin, Seq(0), reply);
     }
 }
@@ -393,12 +397,4 @@ fn start_time(cx: &mut Context<'_>, command: &Command, unix_ms: u64) -> (u64, u6
 
 fn watch_failure() -> Reply {
     Evaluated::of(Value::NullArray).into_reply()
-}
-
-/// The writes that made the fetched keys what they are.
-fn events_in(fetches: &Fetches) -> Vec<(PartitionId, Dot)> {
-    let events = fetches.keys.iter().flat_map(|(key, it)| {
-        it.version.iter().filter(|dot| dot.seq > 0).map(|&dot| (fetches.partition(key), dot))
-    });
-    events.collect()
 }

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::fetches::Fetches;
+use super::scouting::{Reach, guess_keys};
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
 use crate::api::{Command, Page, Reply};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
-use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored, typed};
+use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::{Evaluated, aborted, cannot_list, eval};
 use crate::shard::calls::Context;
@@ -48,6 +49,8 @@ struct Run<'a, 'c> {
     cold: BTreeSet<PageId>,
     /// The size of the collections that move to another partition.
     moved_bytes: usize,
+    /// Set if it has missed a key.
+    reach: Reach,
 }
 
 impl Plan {
@@ -111,13 +114,25 @@ pub(super) fn evaluate(
         page_bytes: Some(page_bytes),
         spent_steps: 0,
     };
-    let mut run = Run { cx, fetches, page_bytes, cold: BTreeSet::new(), moved_bytes: 0 };
-    let (result, cold) = (run.plan(command, environment), run.cold);
+    let mut run = Run {
+        cx,
+        fetches,
+        page_bytes,
+        cold: BTreeSet::new(),
+        moved_bytes: 0,
+        reach: Reach::default(),
+    };
+    let (result, cold, reach) = (run.plan(command, environment), run.cold, run.reach);
     let wanted = match result {
         Ok(plan) => return Some(plan),
         Err(Stop::Aborted(fault)) => Err(fault),
         Err(Stop::Unlisted) => Err(cannot_list()),
-        Err(Stop::Missing(keys)) => fetches.want_missing(keys),
+        Err(Stop::Missing(mut keys)) => {
+            if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {
+                keys.append(&mut guess_keys(cx, (script, environment), fetches, reach));
+            }
+            fetches.want_missing(keys)
+        }
         Err(Stop::Cold) => Ok(()),
     };
     if let Err(fault) = wanted {
@@ -166,18 +181,19 @@ fn run_command(
 impl Run<'_, '_> {
     fn plan(&mut self, command: &Command, environment: Environment) -> Result<Plan, Stop> {
         let fetches = self.fetches;
-        let stored = |it: &KeyValue| Stored::new(it.kind, it.payload.clone(), it.expiry_ms);
-        let keys = fetches.keys.iter().map(|(key, it)| (key, it.value.as_ref().map(stored)));
         let source = &mut |id| fetches.page(id, &mut self.cold);
         let view = self.cx.view;
         let buckets = |id| view.upgraded_layout("MOVE")?.destination(id);
-        let mut keyspace = Keyspace::new(environment, keys)
+        let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = run_command(&mut keyspace, command, fetches);
         let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;
         self.cx.turn_budget.spend(self.cx.now.mono, steps);
+        if matches!(result, Err(Stop::Missing(_))) {
+            self.reach = Reach { steps: keyspace.steps(), keys: keyspace.read_keys().count() };
+        }
         let mut plan = result?;
         plan.published = keyspace.take_published();
         for key in keyspace.read_keys() {

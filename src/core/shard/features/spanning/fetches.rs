@@ -9,9 +9,11 @@ use bytes::Bytes;
 
 use crate::api::collection::paged::{Generation, Head, Miss, PageId, StoredPage};
 use crate::api::{Fault, Read};
+use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{SCRIPT_KEYS_MAX, SPANNING_READ_BYTES_MAX};
 use crate::redis::aborted;
+use crate::redis::eval::Stored;
 use crate::redis::transaction::too_many_script_keys;
 use crate::shard::protocol::steps::{Fetched, KeyValue, Version, Wanted};
 
@@ -25,6 +27,8 @@ pub(super) struct Fetches {
     /// The key and the real generation for each alias.
     aliases: BTreeMap<Generation, (Key, Generation)>,
     needs: BTreeMap<PartitionId, Need>,
+    /// The first key that each run has missed.
+    pub(super) misses: Vec<Key>,
     pub(super) bytes: usize,
     /// The latest time that a leader has reported.
     pub(super) unix_ms: u64,
@@ -45,6 +49,12 @@ struct Need {
     owners: BTreeSet<Key>,
 }
 
+impl FetchedKey {
+    pub(super) fn stored(&self) -> Option<Stored> {
+        self.value.as_ref().map(|it| Stored::new(it.kind, it.payload.clone(), it.expiry_ms))
+    }
+}
+
 impl Fetches {
     pub(super) fn new(partitions: u16, keys: impl Iterator<Item = Key>) -> Self {
         let mut fetches = Self { partitions, ..Self::default() };
@@ -54,6 +64,18 @@ impl Fetches {
 
     pub(super) fn partition(&self, key: &Key) -> PartitionId {
         key.token.partition(self.partitions)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = (&Key, Option<Stored>)> {
+        self.keys.iter().map(|(key, it)| (key, it.stored()))
+    }
+
+    /// The writes that made the keys what they are.
+    pub(super) fn events(&self) -> Vec<(PartitionId, Dot)> {
+        let events = self.keys.iter().flat_map(|(key, it)| {
+            it.version.iter().filter(|dot| dot.seq > 0).map(move |&dot| (self.partition(key), dot))
+        });
+        events.collect()
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -75,9 +97,11 @@ impl Fetches {
         if room == 0 {
             return Err(too_many_script_keys());
         }
-        for key in keys.into_iter().take(room) {
+        for (index, key) in keys.into_iter().take(room).enumerate() {
             // A key is a slice of its command, which may be long.
-            self.want(Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key });
+            let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..key };
+            self.misses.extend((index == 0).then(|| key.clone()));
+            self.want(key);
         }
         Ok(())
     }

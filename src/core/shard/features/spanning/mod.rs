@@ -11,6 +11,7 @@
 //! | `rounds` | sends one step to each of some leaders, and decides how long that may take |
 //! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
 //! | `evaluation` | runs the commands, and divides their effects among the partitions |
+//! | `scouting` | guesses the keys that a script has not declared |
 //! | `batches` | which transactions are written as batches instead |
 
 pub(super) mod batches;
@@ -19,6 +20,7 @@ mod driver;
 mod evaluation;
 mod fetches;
 mod rounds;
+mod scouting;
 mod subject;
 #[cfg(test)]
 mod tests;

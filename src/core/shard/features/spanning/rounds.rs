@@ -71,6 +71,7 @@ impl Rounds {
 
     /// Allows time for a transaction of this size.
     pub(super) fn allow_for(&mut self, partitions: usize, keys: usize, bytes: usize) {
+        let partitions = partitions.max(self.participants.len());
         let ms = PARTITION_MS * partitions + keys / KEYS_PER_MS + bytes / BYTES_PER_MS;
         self.work_ms = self.work_ms.max(ms as u64).min(LARGE_SCRIPT_TIMEOUT_MS);
     }

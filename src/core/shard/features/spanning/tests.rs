@@ -109,6 +109,18 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
 }
 
 #[test]
+fn a_script_that_fails_on_absent_keys_needs_few_rounds_to_find_many() {
+    let mut world = cluster(16, 200);
+    run(&mut world, "EVAL for~i=1,200~do~redis.call('set','k'..i,i)~end 0");
+    pass(&mut world, 100);
+    let sum = "EVAL local~n=0~for~i=1,200~do~n=n+redis.call('get','k'..i)~end~return~n 0";
+    // The time allows about 50 rounds.
+    world.faults.delay_us = 10_000;
+    let request = Request { left_ms: 500, is_timeout_chosen: true, ..multi(sum) };
+    assert_eq!(value(&world.call(0, request)), numbers([20_100]));
+}
+
+#[test]
 fn a_retry_gets_the_first_result_although_that_has_changed_its_watched_key() {
     let mut world = cluster(16, 200);
     let absent = BTreeMap::from([(Key::plain("b"), vec![Dot::default(); 2])]);
