@@ -91,7 +91,7 @@ pub(super) const FUNCTION: &[Subcommand] = &[
     HELP,
     sub("kill", 2, "", "returns NOTBUSY: a function ends at its instruction limit"),
     sub("list", -2, "[LIBRARYNAME pattern] [WITHCODE]", "describes the libraries"),
-    sub("load", -3, "[REPLACE] source", "stores a library for the whole cluster; returns its name"),
+    sub("load", -3, "[REPLACE] code", "stores a library for the whole cluster; returns its name"),
     sub("restore", -3, "payload [FLUSH|APPEND|REPLACE]", "loads what FUNCTION DUMP returned"),
     sub("stats", 2, "", "counts the libraries and their functions"),
 ];

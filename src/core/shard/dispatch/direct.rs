@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Shard;
 use crate::api::collection::Kind;
-use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext};
+use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext, databases};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
@@ -60,7 +60,7 @@ impl Shard {
             && !view.has_primary()
             && !self.features.bootstrap.is_awaited
             && self.features.evictor.is_off(view)
-            && layout.buckets.exists(bucket)
+            && (layout.buckets.has(bucket) || databases().contains(&bucket))
             && layout.buckets.policy_in_effect(bucket) == Policy::default()
             && !layout.extension.partitioning.changed.contains(&bucket)
             && layout.conversion(bucket).is_none()
