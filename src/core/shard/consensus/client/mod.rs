@@ -216,7 +216,9 @@ impl Submission {
         let margin_ms_max = u64::from(left_ms / 4) + return_ms;
         let margin_ms = (u64::from(MARGIN_MS) + distance_ms).min(margin_ms_max);
         let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
-        let retry_ms = Patience::LogLeader(&self.job).ms(cx)
+        // A large transaction keeps many leaders busy, and takeovers would only add to that.
+        let busy_ms = self.job.task.step().map_or(0, |it| (it.patience_ms / 2).min(left_ms / 4));
+        let retry_ms = Patience::LogLeader(&self.job).ms(cx).max(busy_ms.into())
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),

@@ -23,6 +23,10 @@ use crate::shard::protocol::encode;
 use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
 use crate::time::Mono;
 
+/// A transaction with more work replies only when it is applied, or its client's next read could
+/// time out. In milliseconds.
+const QUICK_WORK_MS_MAX: u64 = 200;
+
 /// What the attempts of a transaction share.
 type Shared<'a> = (&'a Subject, &'a mut Rounds);
 
@@ -217,7 +221,8 @@ impl Commit {
 
     fn resolve(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
         cx.spanning.commits += 1;
-        let reply = if must_be_applied(cx, subject, rounds) { None } else { self.take_reply() };
+        let waits = rounds.work_ms() > QUICK_WORK_MS_MAX || must_be_applied(cx, subject, rounds);
+        let reply = if waits { None } else { self.take_reply() };
         if reply.is_some() {
             rounds.restart_clock(cx);
         }
@@ -230,8 +235,16 @@ impl Commit {
     }
 
     /// The reply after a step has failed, if it is too late to abort.
-    pub(super) fn irrevocable_reply(&self, subject: &Subject, is_unknown: bool) -> Option<Reply> {
+    pub(super) fn irrevocable_reply(
+        &mut self,
+        cx: &Context<'_>,
+        (subject, rounds): Shared<'_>,
+        is_unknown: bool,
+    ) -> Option<Reply> {
         let detail = match self.phase {
+            Phase::Resolving if self.reply.is_some() && !must_be_applied(cx, subject, rounds) => {
+                return self.take_reply();
+            }
             Phase::Deciding if is_unknown => "the partition of its first key did not confirm it",
             Phase::Resolving => "it is committed, but a partition has not applied it in time",
             Phase::Validating | Phase::Locking | Phase::Preparing { .. } | Phase::Deciding => {

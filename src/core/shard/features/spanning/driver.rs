@@ -302,10 +302,11 @@ impl SpanningOp {
     }
 
     fn on_setback(mut self: Box<Self>, cx: &mut Context<'_>, setback: Setback) -> Next<Self> {
-        if let Stage::Committing(commit) = &self.stage {
+        if let Stage::Committing(commit) = &mut self.stage {
             let is_unknown =
                 matches!(&setback, Setback::Failed(it) if it.outcome() != Outcome::Refused);
-            if let Some(reply) = commit.irrevocable_reply(&self.subject, is_unknown) {
+            let shared = (&self.subject, &mut self.rounds);
+            if let Some(reply) = commit.irrevocable_reply(cx, shared, is_unknown) {
                 // The leaders finish it.
                 self.answer(cx, reply);
                 return None;
