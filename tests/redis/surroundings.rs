@@ -1,7 +1,7 @@
 //! What scripts and transactions see besides their keys: the time, the subscribers and the node.
 
 use crate::cases::{replies, text};
-use crate::{cluster, command, pipeline};
+use crate::{cluster, cluster_with, command, pipeline};
 
 /// No key, one partition, and several partitions.
 const KEYS: [&str; 3] = ["0", "1 a", "3 a b c"];
@@ -58,4 +58,12 @@ fn info_in_a_transaction_describes_the_node_of_the_connection() {
             assert!(results[1].contains(&port), "{results:?}");
         }
     }
+}
+
+#[test]
+fn info_in_a_transaction_may_share_a_commit_with_earlier_commands() {
+    let nodes = cluster_with(1, 1, &["--redis-mode", "standalone"]);
+    let steps = "INCR a | INCR a | INCR a | MULTI | INCR a | INFO server | EXEC | GET a";
+    let results = replies(&mut nodes[0].resp(), steps);
+    assert!(results.contains("[4 # Server") && results.ends_with("] | 4"), "{results}");
 }

@@ -147,7 +147,7 @@ impl Answer {
 
     /// Makes it show the result of the evaluator.
     pub(in crate::wire) fn expect_evaluated(&mut self) {
-        if !matches!(self.body, Body::Evaluated { .. }) {
+        if !matches!(self.body, Body::Evaluated { .. } | Body::WithInfo(_)) {
             self.body = Body::Evaluated { resumes: false };
         }
     }
