@@ -26,6 +26,7 @@ queues  busy    queues.sh
 queues  busy    queues/faults.py
 queues  busy    transfers.py
 queues  busy    sentinel.sh
+queues  busy    failover.sh
 records busy    records/grow.sh
 records busy    records/import_export.sh
 records busy    records/search_fields.py
