@@ -80,6 +80,11 @@ impl Rounds {
         self.work_ms
     }
 
+    /// What its size adds to timeouts, which must hold on a busy machine too.
+    fn allowance_ms(&self) -> u64 {
+        (4 * self.work_ms).min(LARGE_SCRIPT_TIMEOUT_MS)
+    }
+
     /// The time for a round that begins now, in milliseconds.
     pub(super) fn left_ms(&self, now: Mono) -> u32 {
         let timeout_ms = u64::from(self.request.left_ms);
@@ -87,7 +92,7 @@ impl Rounds {
             self.began.plus_ms(timeout_ms)
         } else {
             let last = self.began.plus_ms(timeout_ms.max(SPANNING_TIMEOUT_MS));
-            now.plus_ms(timeout_ms).min(last).plus_ms(self.work_ms)
+            now.plus_ms(timeout_ms).min(last).plus_ms(self.allowance_ms())
         };
         remaining_ms_floor(now, deadline)
     }
@@ -96,7 +101,7 @@ impl Rounds {
     fn patience_ms(&self, cx: &Context<'_>) -> u64 {
         let distance_ms = PATIENCE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
         let measured_ms = if self.attempt.number == 0 { 0 } else { 2 * self.slowest_ms };
-        measured_ms.max(u64::from(INTENT_PATIENCE_MS) + distance_ms + self.work_ms)
+        measured_ms.max(u64::from(INTENT_PATIENCE_MS) + distance_ms + self.allowance_ms())
     }
 
     /// The replicas of a partition that the client's level asks for, if they can be reached.
