@@ -11,7 +11,7 @@
 #   PEERAGE_PLANTED   a binary with planted bugs, so that page.sh draws real violations
 #
 # They need Python 3.11 and the Debian packages python3-venv, redis-tools, ruby-sidekiq, iproute2,
-# strace, procps, php-cli, php-redis, php-symfony-cache and chromium.
+# strace, procps, php-cli, php-predis, php-redis, php-symfony-cache and chromium.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 

@@ -105,9 +105,9 @@ pub(in crate::wire::resp) fn put(
     facts: &Facts<'_>,
 ) {
     match map {
-        Map::Slots => put_slots(writer, &places(port, facts), facts),
-        Map::Shards => put_shards(writer, &places(port, facts), facts),
-        Map::Nodes => writer.verbatim(&nodes(&places(port, facts), facts)),
+        Map::Slots => put_slots(writer, port, facts),
+        Map::Shards => put_shards(writer, port, facts),
+        Map::Nodes => writer.verbatim(&nodes(port, facts)),
         Map::Info => writer.verbatim(&info(facts)),
         Map::MyId => writer.bulk(name(facts.view.me).as_bytes()),
     }
@@ -118,8 +118,9 @@ pub(in crate::wire::resp) fn name(node: NodeId) -> String {
     format!("{node}{:08x}", node.tag().0)
 }
 
-fn put_slots(writer: &mut Writer<'_>, places: &BTreeMap<NodeId, Place>, facts: &Facts<'_>) {
-    let arcs = arcs(facts);
+fn put_slots(writer: &mut Writer<'_>, kind: Option<Port>, facts: &Facts<'_>) {
+    let places = places(kind, facts);
+    let arcs = arcs(kind, facts);
     writer.array(arcs.len());
     for arc in &arcs {
         writer.array(2 + arc.row.len());
@@ -135,9 +136,10 @@ fn put_slots(writer: &mut Writer<'_>, places: &BTreeMap<NodeId, Place>, facts: &
 }
 
 /// CLUSTER SHARDS: one entry per distinct replica set, with all of its slot ranges.
-fn put_shards(writer: &mut Writer<'_>, places: &BTreeMap<NodeId, Place>, facts: &Facts<'_>) {
+fn put_shards(writer: &mut Writer<'_>, kind: Option<Port>, facts: &Facts<'_>) {
+    let places = places(kind, facts);
     let mut shards: BTreeMap<Owners, Vec<(u16, u16)>> = BTreeMap::new();
-    for arc in arcs(facts) {
+    for arc in arcs(kind, facts) {
         shards.entry(arc.row).or_default().push((arc.first, arc.last));
     }
     writer.array(shards.len());
@@ -173,10 +175,10 @@ fn put_text(writer: &mut Writer<'_>, name: &str, text: &str) {
 
 /// CLUSTER NODES: one line per member. All are masters, because this format cannot express
 /// replication that differs by slot. Each slot is listed under its first replica.
-fn nodes(places: &BTreeMap<NodeId, Place>, facts: &Facts<'_>) -> String {
+fn nodes(kind: Option<Port>, facts: &Facts<'_>) -> String {
     let mut slots: BTreeMap<NodeId, String> = BTreeMap::new();
     // Merge adjacent ranges that have the same first replica.
-    let arcs = arcs(facts);
+    let arcs = arcs(kind, facts);
     for run in arcs.chunk_by(|left, right| left.row.first() == right.row.first()) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
         let Some(&master) = first.row.first() else { continue };
@@ -190,7 +192,7 @@ fn nodes(places: &BTreeMap<NodeId, Place>, facts: &Facts<'_>) -> String {
     }
     let epoch = facts.view.layout.as_deref().map_or(0, |layout| layout.epoch);
     let mut text = String::new();
-    for place in places.values() {
+    for place in places(kind, facts).values() {
         let Place { host, port, cluster_port, .. } = place;
         let (flags, link) = match (place.is_me, place.is_reachable) {
             (true, _) => ("myself,master", "connected"),
@@ -230,16 +232,21 @@ fn info(facts: &Facts<'_>) -> String {
     )
 }
 
-fn arcs(facts: &Facts<'_>) -> Vec<Arc> {
+fn arcs(kind: Option<Port>, facts: &Facts<'_>) -> Vec<Arc> {
     let Some(layout) = facts.view.layout.as_deref() else { return Vec::new() };
     let each = slots_each(layout);
     let mut arcs: Vec<Arc> = Vec::new();
     let primary = Roles::of(facts).and_then(|roles| roles.state.primary);
+    // redis-py gives a node the role in which it first appears, and scans only the masters.
+    let hides_replicas = kind == Some(Port::RedisCluster) && Roles::of(facts).is_none();
     let mut first = 0;
     for row in &layout.table {
         let mut row = row.clone();
         // The sort is stable, so reachable replicas keep their preference order.
         row.order_by_key(|&node| (!facts.view.reaches(node), Some(node) != primary));
+        if hides_replicas {
+            row.truncate(1);
+        }
         let last = first + (each - 1);
         match arcs.last_mut() {
             Some(arc) if arc.row == row => arc.last = last,
