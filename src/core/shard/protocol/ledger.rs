@@ -97,3 +97,29 @@ impl Intent {
         spread(tokens, Key::new(LEDGER_BUCKET, encode(&id)))
     }
 }
+
+#[cfg(test)]
+mod samples {
+    use super::{AttemptId, Home, Intent, Key, Ledger, Lock, NodeId, PartitionId, encode};
+    use crate::api::transaction::Arrival;
+    use crate::causality::{Actor, Dot, Entry};
+    use crate::time::Hlc;
+
+    impl Ledger {
+        /// A stored ledger with the first attempt of a transaction that began at `unix_ms`.
+        pub(crate) fn entry_that_locks(key: &Key, home: PartitionId, unix_ms: u64) -> Entry {
+            let time = Hlc::from_unix_ms(unix_ms);
+            let intent = Intent {
+                id: AttemptId { age: Arrival { time, serial: 1 }, number: 0 },
+                home: Home { partition: home, log: Actor(1) },
+                coordinator: NodeId([1; 16]),
+                patience_ms: 1,
+                locks: vec![Lock { token: key.token, bucket: key.bucket, round: None }],
+                is_placeholder: false,
+                writes: None,
+            };
+            let ledger = Self { intents: vec![intent], ..Self::default() };
+            Entry::register(Dot { actor: Actor(1), seq: 1 }, time, encode(&ledger))
+        }
+    }
+}

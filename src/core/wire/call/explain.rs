@@ -90,3 +90,36 @@ fn intent(ledger: &Read, key: &Key) -> Option<[(&'static str, u64); 3]> {
         ("started_ms", intent.id.age.time.unix_ms()),
     ])
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::hash::PartitionId;
+    use crate::time::Mono;
+    use crate::wire::Connection;
+    use crate::wire::testing::World;
+
+    fn answer(command: &str) -> String {
+        let (mut world, mut connection) = (World::new(), Connection::new(1_024));
+        let ledger = Ledger::entry_that_locks(&Key::plain("locked"), PartitionId(5), 7_000);
+        world.node().entries.insert(Ledger::key(PartitionId(3).tokens(8)), vec![ledger]);
+        let mut call = connection.decode(Mono(0), &mut BytesMut::from(command)).unwrap();
+        call.explain = FollowUp { is_convergent: false, partitions: 8 };
+        world.node().serve(&mut call);
+        let mut out = BytesMut::new();
+        world.encode_on(&mut connection, call, &mut out);
+        String::from_utf8(out.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn only_a_locked_key_is_explained_with_an_intent() {
+        let json = answer("{\"cmd\":\"EXPLAIN\",\"key\":\"locked\"}\n");
+        assert!(json.contains(r#","intent":{"home":5,"attempt":1,"started_ms":7000}"#), "{json}");
+        let resp = answer("KV.EXPLAIN locked\r\n").replace("\r\n", " ");
+        let fields = "$6 intent *6 $4 home :5 $7 attempt :1 $10 started_ms :7000 ";
+        assert!(resp.starts_with("*16 ") && resp.ends_with(fields), "{resp}");
+        assert!(answer("KV.EXPLAIN free\r\n").starts_with("*14\r\n"));
+    }
+}
