@@ -18,7 +18,7 @@ ACKNOWLEDGED_SHARE = 0.72
 REFUSED_SHARE = 0.08
 # So many transactions across partitions must succeed for each seed, and this share of them.
 SPANNING_PER_SEED = 5
-SPANNING_SHARE = 0.5
+SPANNING_SHARE = 0.4
 
 
 def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:

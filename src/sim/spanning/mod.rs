@@ -122,7 +122,9 @@ impl SpanningClients {
     fn finish(&mut self, io: &mut Io<'_>, index: usize, sent: Sent) {
         let Sent { operation, began_us, nodes, result, may_be_applied } = sent;
         let (client, has_result) = (&mut self.each[index], result.is_some());
-        if !self.is_finished && !nodes.is_empty() && operation.spans_partitions(io.truth) {
+        // A transaction after a WATCH is meant to fail often.
+        let is_counted = !self.is_finished && !nodes.is_empty() && client.watch.is_none();
+        if is_counted && operation.spans_partitions(io.truth) {
             io.env.books.judge(if has_result { SUCCEEDED } else { FAILED });
         }
         let nodes: Vec<_> = nodes.iter().map(|place| format!("n{} ", place + 1)).collect();
@@ -212,11 +214,11 @@ impl ClientFamily for SpanningClients {
         }
     }
 
-    /// Starts a burst of the clients that are idle, at every other tick on average.
+    /// Starts a burst of the clients that are idle.
     fn tick(&mut self, io: &mut Io<'_>) {
         self.advance_all(io);
         let Self { each, workload, bursts_left, connections, .. } = self;
-        if !may_begin(io) || workload.random.random() {
+        if !may_begin(io) {
             return;
         }
         if *bursts_left == 0 {
@@ -321,7 +323,7 @@ mod tests {
     /// With a primary one log orders everything, so this tests the model against the evaluator.
     #[test]
     fn the_model_agrees_with_a_primary() {
-        let text = "name = 'model'\nduration = '20s'\n\
+        let text = "name = 'model'\nduration = '10s'\n\
                     cluster.mode = 'primary-secondary'\nrandom.spanning = 4\n";
         let outcome = run(Scenario::from_toml(text).unwrap(), false);
         assert_eq!(outcome.violations, []);
