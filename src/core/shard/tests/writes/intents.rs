@@ -194,6 +194,12 @@ fn a_quorum_write_is_acknowledged_after_the_transaction_even_if_that_only_read_i
 }
 
 #[test]
+fn a_read_that_an_intent_outlasts_says_why() {
+    let reply = commit(cluster(3, 1), &["INCR"]).call(4, get(&locked()));
+    assert!(matches!(&reply, Reply::Fault(it) if it.to_string().contains("locked")), "{reply:?}");
+}
+
+#[test]
 fn a_write_that_an_intent_outlasts_is_unknown_and_says_why() {
     let reply = commit(cluster(3, 1), &["INCR"]).call(4, set("7"));
     let Reply::Fault(fault) = reply else { panic!("{reply:?}") };
