@@ -110,6 +110,13 @@ struct Entry {
 }
 
 impl Pipeline {
+    /// Fits a call that runs without a pipeline to the layout.
+    pub fn fit_alone(call: &mut Call, view: &View) {
+        if let Some(layout) = view.layout.as_deref().filter(|_| !call.is_ready()) {
+            call.fit_to(layout);
+        }
+    }
+
     /// An empty pipeline whose calls are numbered from `first`.
     pub fn new(first: u64) -> Self {
         Self {
