@@ -122,11 +122,14 @@ impl Cuts {
 impl Backup {
     /// The request of a step, and its key.
     fn request(&self, step: Step) -> (&'static str, Value) {
-        let of_cut = |command: &str| json!({"cmd": command, "snapshot": self.name, "cursor": self.alignments});
+        let cursor = self.alignments;
+        let of_cut = |name: &str| json!({"cmd": name, "snapshot": self.name, "cursor": cursor});
         let of_key = |key: &'static str, command: &str| {
             (key, json!({"cmd": command, "snapshot": self.ids[key]}))
         };
-        let scan = json!({"cmd": "SCAN", "prefix": PREFIX, "level": "quorum", "limit": 1_000, "values": true});
+        let scan = json!({
+            "cmd": "SCAN", "prefix": PREFIX, "level": "quorum", "limit": 1_000, "values": true,
+        });
         let (key, mut request) = match step {
             Step::Join(key) => (key, json!({"cmd": "SNAPSHOT_JOIN", "snapshot": self.name})),
             Step::Align => (PREFIX, of_cut("SNAPSHOT_ALIGN")),
