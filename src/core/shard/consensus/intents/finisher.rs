@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use crate::causality::Actor;
 use crate::hash::PartitionId;
-use crate::limits::INTENT_PATIENCE_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::submit_step;
@@ -25,6 +24,9 @@ use crate::time::Mono;
 const SURVEY_MS: u64 = 125;
 /// How much longer each replica waits than the one before it, in milliseconds.
 const TURN_MS: u64 = 400;
+/// How long an unreachable coordinator is awaited for each attempt that it has made, in
+/// milliseconds. It may be slow, and cut off only from this replica.
+const UNREACHABLE_MS: u64 = 250;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
 /// The timeout of a step, and the time between two tries, in milliseconds within one site.
@@ -114,7 +116,8 @@ fn start_overdue(
     let intents = ledger.intents.iter().map(|intent| {
         let mut patience_ms = u64::from(intent.patience_ms);
         if !view.reaches(intent.coordinator) {
-            patience_ms = patience_ms.min(u64::from(INTENT_PATIENCE_MS) + distance_ms);
+            let attempts = u64::from(intent.id.number) + 1;
+            patience_ms = patience_ms.min(UNREACHABLE_MS * attempts + distance_ms);
         }
         (intent.id, intent.home, Some(partition), patience_ms)
     });
