@@ -100,7 +100,7 @@ class OneShard(Connections):
 
         for case in [
             ("", "GET a | HGET b f | GET z"),
-            ("", "MGET x y z | SET x 1 | HSET y f 1 | DEL z"),
+            ("", "MGET x y z | SET x 1 | HSET y f 1 | HDEL z f"),
             ("", "MULTI | GET a | EXEC | MULTI | GET b | DISCARD"),
             ("", "EVAL_RO return(redis.call('get',KEYS[1])) 1 a"),
             ("", "GET a | CLIENT TRACKING OFF"),

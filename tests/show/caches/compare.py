@@ -12,6 +12,9 @@ import redis
 from harness import ErrorReply, form, report, temporary_nodes, wait_for, wait_healthy
 from redis.cache import CacheConfig
 
+# Otherwise redis-py caches nothing from a server that reports 7.2, and that includes Redis.
+redis.connection.CacheProxyConnection.MIN_ALLOWED_VERSION = "7.2.0"
+
 KEYS = [f"{kind}{number}" for kind in ("string", "hash") for number in range(30)]
 
 

@@ -1,7 +1,8 @@
 //! The keys that a tracking client may have cached, and which of them it must drop.
 //!
 //! A key is watched from the moment when its read is decoded, until it is invalidated. Invariant:
-//! if a watch has ended before the read is answered, an invalidation follows the reply.
+//! if a watch has ended before the read is answered, an invalidation follows the reply. BCAST needs
+//! that too, so it keeps a key here during its read, without telling the shard.
 //!
 //! NOLOOP recognises a connection's own writes by their dots. A report may overtake the reply that
 //! names them, so it waits for that reply.
@@ -57,8 +58,9 @@ pub struct Stale {
 #[derive(Debug)]
 struct Watched {
     name: Bytes,
-    /// The number of the call that began the watch.
+    /// The numbers of the first and the last call that have read the key during the watch.
     call: u64,
+    last_call: u64,
     is_answered: bool,
 }
 
@@ -86,14 +88,15 @@ impl Cache {
             keys = KeyUse::default();
         }
         let is_exempt = if self.has_opted { self.options.opts_out } else { self.options.opts_in };
-        let is_cached = !is_exempt && !self.options.is_broadcast();
         if let Some((command, arguments)) = accepted.filter(|_| !is(Control::Watch)) {
             let names = command.key_indexes(arguments).map(|index| arguments.at(index));
             // Copies, because a slice would keep the buffer of the whole read alive.
             for key in names.map(|name| arguments.bucket.key(Bytes::copy_from_slice(name))) {
                 let is_write = command.group.is_write();
                 keys.written.extend(is_write.then_some(key.token));
-                if is_cached && (!is_write || command.is_script) {
+                let is_covered =
+                    !self.options.is_broadcast() || self.options.prefixes.matches(&key.bytes);
+                if is_covered && !is_exempt && (!is_write || command.is_script) {
                     keys.read.push(key);
                 }
             }
@@ -118,11 +121,16 @@ impl Cache {
         self.calls += 1;
         keys.call = self.calls;
         keys.requested.extend(call.requests().iter().filter_map(|it| Some(it.op.key()?.token)));
+        let is_broadcast = self.options.is_broadcast();
         for Key { token, bytes, .. } in &keys.read {
-            self.watched.entry(*token).or_insert_with(|| {
-                events.push(Interest::Watch { token: *token, since, bytes: bytes.len() }.into());
-                Watched { name: bytes.clone(), call: keys.call, is_answered: false }
+            let watched = self.watched.entry(*token).or_insert_with(|| {
+                if !is_broadcast {
+                    events
+                        .push(Interest::Watch { token: *token, since, bytes: bytes.len() }.into());
+                }
+                Watched { name: bytes.clone(), call: keys.call, last_call: 0, is_answered: false }
             });
+            watched.last_call = keys.call;
         }
         if self.options.skips_own_writes {
             // No report may wait for a command that can block for ever.
@@ -153,6 +161,13 @@ impl Cache {
             } else {
                 sometimes!("a tracked key was invalidated during its read");
                 self.stale.names.insert(key.bytes.clone());
+            }
+        }
+        if self.options.is_broadcast() {
+            for key in &keys.read {
+                if self.watched.get(&key.token).is_some_and(|it| it.last_call == keys.call) {
+                    self.watched.remove(&key.token);
+                }
             }
         }
         for (&token, reply) in keys.requested.iter().zip(replies) {

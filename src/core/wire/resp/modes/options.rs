@@ -96,7 +96,7 @@ impl Options {
         } else if is_broadcast && (self.opts_in || self.opts_out) {
             Err(error("OPTIN and OPTOUT are not compatible with BCAST"))
         } else if self.opts_in && self.opts_out {
-            Err(error("You can't use both OPTIN and OPTOUT"))
+            Err(error("You can't specify both OPTIN mode and OPTOUT mode"))
         } else if old.is_some_and(|it| self.opts_in && it.opts_out || self.opts_out && it.opts_in) {
             Err(error(&format!("You can't switch OPTIN/OPTOUT mode {SWITCH}")))
         } else {
