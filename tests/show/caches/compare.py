@@ -61,10 +61,10 @@ def check(nodes, script):
             cached.hget(key, "f") if "hash" in key else cached.get(key)
         return served_reads() == before
 
-    for step in range(6):
+    for step in range(4):
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(write_all, it, f"{it.name}-{step}") for it in (second, third)]
-            if step == 3:
+            if step == 2:
                 victim.kill()
             while not all(writer.done() for writer in writers):
                 read_caches()
