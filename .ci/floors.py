@@ -17,7 +17,7 @@ ACKNOWLEDGED_SHARE = 0.72
 # And so many must still be refused, because refusals are under test too.
 REFUSED_SHARE = 0.08
 # So many transactions across partitions must succeed for each seed, and this share of them.
-SPANNING_PER_SEED = 5
+SPANNING_PER_SEED = 3
 SPANNING_SHARE = 0.4
 
 

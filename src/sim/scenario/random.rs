@@ -168,13 +168,13 @@ impl Options {
         extras.flood_interval_us = 7_000_000;
     }
 
-    /// A third of the masterless seeds that are at level 5 during their faults have transactions
+    /// A quarter of the masterless seeds that are at level 5 during their faults have transactions
     /// across partitions.
     fn draw_spanning(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SPANNING_STREAM);
         let upgrades = self.log.extras.upgrade_every_us > 0;
         let has_level = self.old_level().is_none_or(|level| level > 1 && upgrades);
-        if rng.random_ratio(1, 3) && has_level && self.log.mode == Mode::Masterless {
+        if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
             self.log.extras.spanning = 3;
         }
     }

@@ -42,6 +42,8 @@ const FAILED: &str = "SP1 a transaction across partitions failed";
 const BURSTS_MAX: u32 = 9;
 /// Attempts of a write that has a request id.
 const ATTEMPTS: usize = 3;
+/// The pause of a client after a failure, because one more refusal shows nothing new.
+const BACKOFF_US: u64 = 400_000;
 /// The time that nodes get to recover from a fault.
 const RECOVERY_US: u64 = 5_000_000;
 /// If a message and a disk operation take longer, a queue of transactions may outlast a timeout.
@@ -63,7 +65,7 @@ pub(super) struct SpanningClients {
 #[derive(Debug, Default)]
 struct Client {
     queue: VecDeque<Operation>,
-    /// When the queue is due.
+    /// When the queue is due, or when a client that has backed off may have a new one.
     start_us: u64,
     sent: Option<Sent>,
     /// The WATCH of the next transaction, which joins the history together with that.
@@ -142,6 +144,9 @@ impl SpanningClients {
             // The connection may still watch a key.
             io.hang_up(self.connections.start + index);
             client.queue.clear();
+            if !self.is_finished && !nodes.is_empty() {
+                client.start_us = io.env.now_us + BACKOFF_US;
+            }
             self.last_reads.extend(self.is_finished.then_some(operation));
         }
     }
@@ -227,7 +232,7 @@ impl ClientFamily for SpanningClients {
         }
         *bursts_left -= 1;
         for (state, client) in each.iter_mut().zip(connections.clone()) {
-            if state.sent.is_none() && state.queue.is_empty() {
+            if state.sent.is_none() && state.queue.is_empty() && state.start_us <= io.env.now_us {
                 // A plain request matters most when a transaction is half done.
                 let is_plain = client != connections.start && workload.random.random_ratio(2, 3);
                 let (queue, steps) =
