@@ -194,7 +194,7 @@ impl SpanningOp {
         }
         match std::mem::replace(&mut self.stage, Stage::Pausing(cx.now.mono)) {
             Stage::Committing(commit) => self.commit(cx, commit),
-            _ if self.rounds.left_ms(cx.now.mono) == 0 => self.fail(cx, Fault::TimedOut),
+            _ if let Err(fault) = self.rounds.check_time(cx.now.mono) => self.fail(cx, fault),
             Stage::Pausing(_) => self.begin_attempt(cx),
             Stage::Reading(reading) if reading.fetches.is_complete() => self.run(cx, reading),
             Stage::Reading(reading) => self.read(cx, reading),

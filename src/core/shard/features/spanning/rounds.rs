@@ -91,10 +91,26 @@ impl Rounds {
         let deadline = if self.request.is_timeout_chosen {
             self.began.plus_ms(timeout_ms)
         } else {
-            let last = self.began.plus_ms(timeout_ms.max(SPANNING_TIMEOUT_MS));
-            now.plus_ms(timeout_ms).min(last).plus_ms(self.allowance_ms())
+            now.plus_ms(timeout_ms).plus_ms(self.allowance_ms())
         };
         remaining_ms_floor(now, deadline)
+    }
+
+    /// Fails if it is too late to go on reading. A round is never cut short, because that could
+    /// leave the outcome unknown.
+    pub(super) fn check_time(&self, now: Mono) -> Result<(), Fault> {
+        let limit_ms = SPANNING_TIMEOUT_MS.max(self.request.left_ms.into()) + self.allowance_ms();
+        if self.left_ms(now) == 0 {
+            return Err(Fault::TimedOut);
+        }
+        if now.ms_since(self.began) >= limit_ms {
+            let detail = format!(
+                "the transaction did not get all its keys within {limit_ms} ms; nothing was \
+                 applied; retry, or give hot keys one {{tag}}"
+            );
+            return Err(Fault::Unavailable { needed: 1, answered: 0, detail });
+        }
+        Ok(())
     }
 
     /// How long others must wait for its next step. An attempt that was too slow doubles that.

@@ -109,6 +109,26 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
 }
 
 #[test]
+fn transactions_that_wait_too_long_are_refused_and_none_is_unknown() {
+    let (mut world, lines) = (cluster(16, 50_000), "INCR a | INCR b");
+    run(&mut world, lines);
+    let tickets: Vec<_> = (0..150).map(|client| world.ask(client % 5, 0, multi(lines))).collect();
+    let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
+    world.open.values_mut().for_each(|open| open.due = due);
+    world.run_until(due);
+    let mut applied = 0;
+    for ticket in tickets {
+        if let Reply::Fault(fault) = &world.replies[&ticket] {
+            assert!(fault.to_string().contains("did not get all its keys"), "{fault}");
+        } else {
+            applied += 1;
+        }
+    }
+    assert!((10..150).contains(&applied), "{applied}");
+    assert_eq!(run(&mut world, lines), numbers([applied + 2; 2]));
+}
+
+#[test]
 fn a_script_that_fails_on_absent_keys_needs_few_rounds_to_find_many() {
     let mut world = cluster(16, 200);
     run(&mut world, "EVAL for~i=1,200~do~redis.call('set','k'..i,i)~end 0");
