@@ -153,6 +153,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "marks",
             "redis::pubsub",
             "redis::sha1_hex",
+            "redis::tracking",
             "search",
             "turn",
             "store",

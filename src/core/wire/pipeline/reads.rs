@@ -126,7 +126,8 @@ impl Pipeline {
         let (replies, is_ordered) = (replies.as_slice(), self.peek(first).is_ordered);
         // Such a fault may be due to another call's keys.
         let has_failed = replies.iter().any(|reply| {
-            matches!(reply, Reply::Fault(it) if is_ordered || matches!(it, Fault::BadRequest { .. }))
+            let Reply::Fault(fault) = reply else { return false };
+            is_ordered || matches!(fault, Fault::BadRequest { .. })
         });
         let find = |key: &Key| {
             let found = keys.binary_search(key).ok().and_then(|index| replies.get(index));
