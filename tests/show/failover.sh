@@ -2,6 +2,7 @@
 # redis-py, node-redis, ioredis, Ruby's redis and Predis, configured for Sentinel, write again after
 # the master is killed, frozen, or cut off from its peers, wherever it is in their lists. No
 # acknowledged write is lost. Prints the longest pause of each library; the time limit is 5 s.
+# Measure with PEERAGE_TIMED=1, because node-redis otherwise has a longer timeout.
 #
 #   tests/show/failover.sh [standalone | cluster | primary-secondary ...]
 set -euo pipefail

@@ -14,7 +14,7 @@ import time
 from pathlib import Path
 
 import redis
-from harness import IS_FULL, IS_TIMED, PEERAGE, wait_for
+from harness import IS_FULL, IS_TIMED, PATIENCE, PEERAGE, wait_for
 from peerage.testing import DevCluster
 
 HERE = Path(__file__).parent
@@ -57,7 +57,7 @@ class Writers:
             return [key for key, it in pushes if sum(at > began for at in it.values()) < count]
 
         try:
-            wait_for("every client to write", lambda: not idle(), pause=0.3)
+            wait_for("every client to write", lambda: not idle(), 3 * PATIENCE, pause=0.3)
         except BaseException:
             print(self.errors.read_text()[-3000:], "These do not write:", *idle(), sep="\n")
             raise

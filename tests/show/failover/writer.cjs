@@ -13,7 +13,9 @@ async function connect(sentinels, onError) {
     return (key, value) => client.rpush(key, value);
   }
   // node-redis listens to only one Sentinel, which may hang together with the master.
-  const sentinelClientOptions = { pingInterval: 250, socket: { socketTimeout: 1000 } };
+  // On a busy machine, its own work to connect can outlast a second.
+  const socketTimeout = process.env.PEERAGE_TIMED === "1" ? 1000 : 3000;
+  const sentinelClientOptions = { pingInterval: 250, socket: { socketTimeout } };
   const options = { name, sentinelRootNodes: sentinels, sentinelClientOptions };
   const client = await require("redis").createSentinel(options).on("error", onError).connect();
   return (key, value) => client.rPush(key, value);
