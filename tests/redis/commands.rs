@@ -194,6 +194,7 @@ const NOT_COMPARED: &[&str] = &[
     "config",
     "hello",
     "info",
+    "monitor",
     "quit",
     "readonly",
     "readwrite",

@@ -68,9 +68,9 @@ fn libraries_survive_a_pause_a_crash_and_a_restore() {
     load(&mut nodes[0].resp(), 1);
     let mut paused = nodes[2].resp();
     assert_eq!(paused.say("FCALL version 0"), Value::Int(1));
-    nodes[2].signal("STOP");
+    nodes[2].signal("-STOP");
     load(&mut nodes[0].resp(), 2);
-    nodes[2].signal("CONT");
+    nodes[2].signal("-CONT");
     assert_eq!(paused.say_with_retries("FCALL version 0"), Value::Int(2));
 
     nodes.iter_mut().for_each(Node::kill);
