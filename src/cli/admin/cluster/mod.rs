@@ -190,7 +190,7 @@ impl ChangeFlags {
             answer = client.call(&with_arguments(Call::write(command)))?;
         }
         let last_line = if !is_for_display {
-            answer.to_json()
+            plan.json_reply(&answer)
         } else if !answer.claim("applied") {
             String::from("Nothing was changed.")
         } else if plan.moves > 0 || !plan.sites.is_empty() {
