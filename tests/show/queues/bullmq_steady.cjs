@@ -1,6 +1,6 @@
-// BullMQ for outages.py: `work` records the jobs that it runs, and `produce` prints those it added.
+// BullMQ for outages.py: `work` records its jobs, and `produce` adds one for each line of input.
 const { appendFileSync } = require("node:fs");
-const { setTimeout: sleep } = require("node:timers/promises");
+const { createInterface } = require("node:readline");
 const { Queue, Worker } = require("bullmq");
 
 const { hostname, port } = new URL(process.env.QUEUE_URL);
@@ -8,9 +8,9 @@ const options = { connection: { host: hostname, port: Number(port) } };
 
 async function produce() {
   const queue = new Queue("steady", options);
-  for (let number = 0; ; number++) {
-    await queue.add("note", { number }).then(() => console.log(`${number}`), console.error);
-    await sleep(200);
+  for await (const number of createInterface({ input: process.stdin })) {
+    const job = await queue.add("note", { number }).catch(console.error);
+    console.log(job ? number : "failed");
   }
 }
 

@@ -2,7 +2,9 @@
 
 queues.sh runs this. All use database 0 of five nodes, with their default key names. Their own
 node stays up, because most of them lose a job whose pop is cut off, also with Redis. The same can
-follow an error reply, so each one in a worker's log excuses one job, except with BullMQ.
+follow an error or a timeout, so each one in a worker's log excuses one job, except with BullMQ.
+
+A producer reads the numbers of jobs, and prints each one that was acknowledged, or "failed".
 """
 
 import contextlib
@@ -10,6 +12,7 @@ import os
 import re
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
@@ -27,6 +30,7 @@ COMMANDS = {
 }
 #: The jobs that each library must accept and run during a fault.
 WORK = 5
+FAILURE = re.compile("UNKNOWN request|UNAVAILABLE|OVERLOADED|Error: .*timed out|connection timeout")
 
 
 class Library:
@@ -44,12 +48,29 @@ class Library:
         }
         self.producer = self.start(COMMANDS[name][0], self.folder / "acknowledged", None)
         self.start_worker()
+        self.stopping, self.feeder = threading.Event(), threading.Thread(target=self.feed)
+        self.feeder.start()
+        cleanup.callback(self.stop_producing)
+
+    def feed(self):
+        """Keeps only a few jobs waiting, so that no backlog grows on a slow machine."""
+        number = 0
+        while not self.stopping.wait(0.1):
+            is_answered = len((self.folder / "acknowledged").read_text().split()) == number
+            if is_answered and len(self.missing()) < WORK + self.errors():
+                os.write(self.producer.stdin.fileno(), b"%d\n" % number)
+                number += 1
+
+    def stop_producing(self):
+        self.stopping.set()
+        self.feeder.join()
+        self.producer.terminate()
+        self.producer.wait()
 
     def start(self, command, output, errors):
         with open(output, "a") as file:
-            process = subprocess.Popen(
-                command.split(), env=self.environment, stdout=file, stderr=errors
-            )
+            streams = {"stdin": subprocess.PIPE, "stdout": file, "stderr": errors}
+            process = subprocess.Popen(command.split(), env=self.environment, **streams)
         self.cleanup.enter_context(process)
         self.cleanup.callback(process.terminate)
         return process
@@ -61,17 +82,24 @@ class Library:
         return {job for path in self.folder.glob(pattern) for job in path.read_text().split()}
 
     def acknowledged(self):
-        return self.jobs("acknowledged")
+        return self.jobs("acknowledged") - {"failed"}
 
     def completed(self):
-        """Also restarts a worker that an error reply has ended, as a supervisor would."""
-        if self.worker.poll() is not None:
-            assert self.errors(), f"the worker of {self.name} has exited"
-            self.start_worker()
         return self.jobs("*.runs")
 
+    def wait_for(self, what, poll):
+        """Meanwhile restarts a worker that an error has ended, as a supervisor would."""
+
+        def is_done():
+            if self.worker.poll() is not None:
+                assert self.errors(), f"the worker of {self.name} has exited"
+                self.start_worker()
+            return poll()
+
+        wait_for(f"{self.name} to run {what}", is_done, 120)
+
     def errors(self):
-        return len(re.findall("UNKNOWN request|UNAVAILABLE|OVERLOADED", self.log.read_text()))
+        return len(FAILURE.findall(self.log.read_text()))
 
     def missing(self):
         return self.acknowledged() - self.completed()
@@ -83,8 +111,9 @@ class Library:
 def work(libraries, when):
     earlier = [library.acknowledged() for library in libraries]
     for library, jobs in zip(libraries, earlier):
-        what = f"new jobs of {library.name} {when}"
-        wait_for(what, lambda it=library, old=jobs: len(it.completed() - old) >= WORK, 120)
+        library.wait_for(
+            f"new jobs {when}", lambda it=library, old=jobs: len(it.completed() - old) >= WORK
+        )
     report(f"worked {when}")
 
 
@@ -104,13 +133,12 @@ def main():
         wait_settled(own, 6)
         work(libraries, "on six nodes")
         for library in libraries:
-            library.producer.terminate()
-            library.producer.wait()
+            library.stop_producing()
         for library in libraries:
-            wait_for(f"every acknowledged job of {library.name}", library.is_drained, 120)
+            library.wait_for("every acknowledged job", library.is_drained)
             report(
                 f"{library.name}: {len(library.acknowledged())} acknowledged, "
-                f"{len(library.missing())} missing, {library.errors()} error replies"
+                f"{len(library.missing())} missing, {library.errors()} errors"
             )
 
 

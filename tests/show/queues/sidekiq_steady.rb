@@ -1,4 +1,4 @@
-# Sidekiq for outages.py: a job, and a producer that prints those that were acknowledged.
+# Sidekiq for outages.py: a job, and a producer that adds one for each line of its input.
 
 require_relative "sidekiq_jobs"
 
@@ -12,11 +12,11 @@ end
 
 if $PROGRAM_NAME == __FILE__
   $stdout.sync = true
-  (0..).each do |number|
-    sleep 0.2
-    Note.perform_async(number)
+  $stdin.each_line do |number|
+    Note.perform_async(number.to_i)
     puts number
   rescue Redis::BaseError => error
     warn error
+    puts "failed"
   end
 end
