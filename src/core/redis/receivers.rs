@@ -30,8 +30,8 @@ pub(super) struct Audience {
 }
 
 impl Audience {
-    pub(super) fn new(known: &Receivers) -> Box<Self> {
-        Box::new(Self { known: known.clone(), ..Self::default() })
+    pub(super) fn new(known: &Receivers) -> Self {
+        Self { known: known.clone(), ..Self::default() }
     }
 
     pub(super) fn count(&mut self, channel: &Bytes) -> i64 {

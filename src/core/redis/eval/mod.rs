@@ -87,7 +87,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     keyspace.listed.listing.clone_from(&transaction.listing);
     keyspace.scope = transaction.scope.as_deref().cloned();
     if let Some(known) = &transaction.receivers {
-        keyspace.audience = Some(Audience::new(known));
+        keyspace.audience = Some(Box::new(Audience::new(known)));
     }
     let result = if transaction.has_script && transaction.is_run() {
         let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));

@@ -496,6 +496,11 @@ impl Features {
         }
         self.observers.with(cx, |cx, it| feed::update(cx, &mut it.feed));
         self.observers.with(cx, |cx, it| notifications::on_view(cx, &mut it.notifier));
+        self.resume_clients(cx);
+    }
+
+    /// Starts the requests that have waited for this view.
+    fn resume_clients(&mut self, cx: &mut Context<'_>) {
         for (ticket, request) in self.bootstrap.take_ready(cx) {
             self.on_client(cx, ticket, request);
         }

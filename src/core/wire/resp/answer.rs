@@ -279,19 +279,14 @@ fn one(
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections, bucket), _) => {
-            info::put_info(
-                writer,
-                (&sections, bucket),
-                &broadcast::of(reply),
-                session.audience,
-                facts,
-            );
+            let counts = broadcast::of(reply);
+            info::put_info(writer, (&sections, bucket), &counts, session.audience, facts);
         }
         (Body::WithInfo(info), Reply::Evaluated { result, .. }) => {
-            info.put(writer, &result.value, facts)
+            info.put(writer, &result.value, facts);
         }
         (Body::Evaluated { .. } | Body::WithInfo(_), _) => {
-            transaction::put_evaluated(writer, reply)
+            transaction::put_evaluated(writer, reply);
         }
         (Body::Sums(sums), _) => sums.put(writer, reply),
         (Body::Tracking(enabling), _) => enabling.put(writer, reply),

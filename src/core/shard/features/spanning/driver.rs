@@ -142,7 +142,9 @@ impl SpanningOp {
         };
         let time = registration.as_ref().map_or_else(|| cx.timestamp(), |it| it.since.time);
         let age = Arrival { time, serial: cx.random.random() };
-        registration.iter_mut().for_each(|it| it.tokens.sort_unstable());
+        if let Some(registration) = &mut registration {
+            registration.tokens.sort_unstable();
+        }
         let operation = Box::new(Self {
             origin: Some(origin),
             subject: Subject { registration, ..Subject::new(cx, &request, command) },
@@ -291,7 +293,9 @@ impl SpanningOp {
             Progress::Waiting => {}
             Progress::Committed(reply) => self.answer(cx, reply),
             Progress::Finished(reply) => {
-                reply.into_iter().for_each(|reply| self.answer(cx, reply));
+                if let Some(reply) = reply {
+                    self.answer(cx, reply);
+                }
                 return None;
             }
             Progress::Locked => return self.try_again(cx, Goal::Run),

@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
-use crate::api::{Command, Fault, Reply, Transaction};
+use crate::api::{Command, Fault, Reply, RequestId, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
@@ -172,12 +172,8 @@ impl<'a> Evaluation<'a> {
             transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
             match self.run_transaction(env, transaction, (environment, pages), intents) {
-                // The result of a client's id is that of the run across partitions.
-                Some(spanning @ Reply::Page(_)) if job.id.is_some_and(|id| id.is_given()) => {
-                    return Ok(Some(spanning));
-                }
-                Some(reply) => reply,
-                None => return Ok(None),
+                Some(reply) if !defers_result(&reply, job.id) => reply,
+                unfinished => return Ok(unfinished),
             }
         } else if let Some(result) = self.run_on_pages(env, command, pages) {
             match result {
@@ -485,6 +481,11 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
     {
         blocked.wake_now(node, registration);
     }
+}
+
+/// Whether the result of a client's id will be that of a run across partitions.
+fn defers_result(reply: &Reply, id: Option<RequestId>) -> bool {
+    matches!(reply, Reply::Page(_)) && id.is_some_and(RequestId::is_given)
 }
 
 fn refuses_only_this_attempt(fault: &Fault) -> bool {
