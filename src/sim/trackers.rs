@@ -108,7 +108,7 @@ impl ClientFamily for Trackers {
         for reply in replies::parse(bytes) {
             match reply.items() {
                 [Reply::Text(kind), names] if kind == "invalidate" => {
-                    tracker.on_invalidation(names)
+                    tracker.on_invalidation(names);
                 }
                 _ => tracker.on_reply(io, &reply),
             }

@@ -111,7 +111,7 @@ impl Shell {
         match push {
             Push::Stale(_, stale) => self.push(&socket, |codec, out| codec.put_stale(&stale, out)),
             Push::RedirectBroken(id) => {
-                self.push(&socket, |it, out| it.on_redirect_broken(id, out))
+                self.push(&socket, |it, out| it.on_redirect_broken(id, out));
             }
             Push::Monitor if self.pushes.monitors.borrow_mut().insert(to.id) => {
                 panic::spawn(&self.shared, "a monitor", feed_monitor(Rc::clone(self), to));
