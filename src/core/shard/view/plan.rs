@@ -30,7 +30,7 @@
 //! * Leaving the log lets a `sloppy` write use hints. If the replicas are merely silent, the log
 //!   gets half of the request's time first.
 //! * A partition's only replica skips its idle log for the last two kinds, unless they have a
-//!   request id. That changes no result.
+//!   request id. That changes no result. At `one` it also does if the key is locked.
 
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};

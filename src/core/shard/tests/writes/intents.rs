@@ -164,7 +164,8 @@ fn requests_at_local_do_not_wait_in_a_site_that_is_cut_off() {
     assert!(world.call(4, at(Consistency::Local, set("7"))).has_written());
     assert_eq!(open_intents(&world), 1);
     heal(&mut world);
-    assert_eq!(shown(&world.call(0, get(&locked()))), b"7");
+    // The transaction had not committed, so it may also run again after the write.
+    assert!(matches!(shown(&world.call(0, get(&locked()))), b"7" | b"8"));
 }
 
 #[test]
@@ -231,7 +232,7 @@ fn a_write_that_does_not_wait_is_not_undone() {
 fn a_delete_at_one_spares_the_next_transaction() {
     for replicas in [1, 3] {
         let mut world = commit(cluster(replicas, 1), &["INCR"]);
-        world.call(4, at(Consistency::One, delete(&locked())));
+        assert!(world.call(4, at(Consistency::One, delete(&locked()))).has_written());
         world.cut.clear();
         let next = Request { left_ms: 20_000, ..transaction(&["INCR"]) };
         assert!(world.call(COORDINATOR, next).has_written());
@@ -246,7 +247,7 @@ fn a_delete_at_one_removes_a_key_that_the_transaction_creates() {
         let mut world = cluster(replicas, 1);
         world.call(4, delete(&locked()));
         let mut world = commit(world, &["INCR"]);
-        world.call(4, at(Consistency::One, delete(&locked())));
+        assert!(world.call(4, at(Consistency::One, delete(&locked()))).has_written());
         pass(&mut world, 10_000);
         heal(&mut world);
         assert_eq!(value(&mut world, 4, &locked()), None, "{replicas}");
