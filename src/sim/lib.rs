@@ -57,11 +57,9 @@ mod search;
 mod shrink;
 #[cfg(test)]
 mod siblings;
-mod spanning;
 pub mod strength;
 mod subscribers;
 mod trace;
-mod trackers;
 mod transactions;
 mod world;
 

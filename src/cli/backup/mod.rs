@@ -6,7 +6,6 @@
 mod bucket;
 mod copy;
 mod create;
-mod cut;
 mod file;
 #[cfg(test)]
 mod fuzz;

@@ -76,7 +76,7 @@ impl Delivery {
         match &self.about {
             Some((bucket, key)) => scope.has_name(*bucket, key),
             None => {
-                super::sentinel::is_sentinel_channel(&self.channel)
+                self.channel == super::sentinel::SWITCH_MASTER
                     || scope.has_channel(shown(&self.channel))
             }
         }

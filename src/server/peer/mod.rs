@@ -1,6 +1,5 @@
 //! Connections between nodes: handshake, authentication and links.
 
-pub(super) mod advertisements;
 pub(super) mod auth;
 mod delay;
 pub(super) mod handshake;

@@ -38,7 +38,6 @@ pub(crate) enum Reader {
     HintHandoff,
     RingPurge,
     SearchTexts,
-    Locks,
     Consensus,
 }
 

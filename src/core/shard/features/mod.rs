@@ -8,8 +8,6 @@ pub(crate) mod forecast;
 pub(crate) mod notifications;
 pub(crate) mod redis;
 pub(crate) mod search;
-mod spanning;
-pub(crate) mod tracking;
 
 pub(crate) use admin::bootstrap::Bootstrap;
 pub(crate) use changes::{ChangesOp, Journal};
@@ -17,4 +15,3 @@ pub(crate) use eviction::Evictor;
 pub(crate) use notifications::Notifier;
 pub(crate) use redis::{BroadcastOp, Redis};
 pub(crate) use search::{IndexFeed, SearchOp};
-pub(crate) use spanning::SpanningOp;

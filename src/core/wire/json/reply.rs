@@ -8,7 +8,6 @@
 
 mod changes;
 mod conditional;
-mod ledger;
 mod parts;
 mod siblings;
 mod snapshot;
@@ -87,9 +86,8 @@ pub(super) enum Body {
     PageWithSiblings,
     Changes,
     Part,
-    /// The id of a snapshot, or those of several.
+    /// The id of a snapshot.
     Snapshot,
-    Ledger,
     /// What keys held when a snapshot was opened.
     FormerValues,
     Explain,
@@ -248,7 +246,6 @@ impl Writer<'_> {
             | Body::Sizes
             | Body::Part
             | Body::Snapshot
-            | Body::Ledger
             | Body::FormerValues
             | Body::Explain
             | Body::Verified { .. }
@@ -269,8 +266,6 @@ impl Writer<'_> {
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
-            (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
-            (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
@@ -531,8 +526,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn explained(&mut self, explained: &Explained, contents: Contents) {
-        let Contents { members, is_merged, intent } = contents;
+    fn explained(&mut self, explained: &Explained, Contents { members, is_merged }: Contents) {
         self.base64 |= !is_text(&explained.key.bytes);
         self.raw(r#"{"ok":true,"key":"#);
         self.bytes(&explained.key.bytes);
@@ -560,16 +554,6 @@ impl Writer<'_> {
             put_string(self.out, kind.name());
             self.raw(r#","length":"#);
             put_length(self.out, length);
-        }
-        if let Some(fields) = intent {
-            self.raw(r#","intent":{"#);
-            for (index, (name, number)) in fields.into_iter().enumerate() {
-                self.comma(index);
-                put_string(self.out, name);
-                self.raw(":");
-                put_decimal(self.out, number);
-            }
-            self.raw("}");
         }
         self.close();
     }

@@ -1,6 +1,5 @@
 //! Directed tests of the log in states that random runs rarely reach.
 
-mod intents;
 mod leaders;
 mod one_order;
 mod one_round;

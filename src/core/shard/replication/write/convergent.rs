@@ -90,8 +90,7 @@ fn commit_with_chunks(
         Err(Miss::Corrupt) => Err(Fault::Damaged { damaged: 1 }),
         Err(Miss::Blocked(token)) => {
             let (request, asked) = (Box::new(request.clone()), Asked::Chunks(gathered));
-            let pre_read = PreRead { origin, wait_ms: request.left_ms, request, place, asked };
-            cx.park(token, Waiting::Suspended(Box::new(pre_read)));
+            cx.park(token, Waiting::Suspended(Box::new(PreRead { origin, request, place, asked })));
             Ok(Admission::Asking)
         }
     }

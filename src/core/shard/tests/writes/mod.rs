@@ -3,7 +3,6 @@
 mod batch;
 mod contexts;
 mod expire;
-mod intents;
 mod logged;
 mod open_votes;
 mod overwrite;
