@@ -16,6 +16,9 @@ INJECTED_SHARE = 0.03
 ACKNOWLEDGED_SHARE = 0.72
 # And so many must still be refused, because refusals are under test too.
 REFUSED_SHARE = 0.08
+# So many transactions across partitions must succeed for each seed, and this share of them.
+SPANNING_PER_SEED = 3
+SPANNING_SHARE = 0.4
 
 
 def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
@@ -35,6 +38,12 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
         found.append(f"only {acknowledged} of {operations} operations were acknowledged")
     if refused < REFUSED_SHARE * operations:
         found.append(f"only {refused} of {operations} operations were refused")
+    succeeded, failed = (
+        account["verdicts"].get(f"SP1 a transaction across partitions {verdict}", 0)
+        for verdict in ("succeeded", "failed")
+    )
+    if succeeded < max(SPANNING_PER_SEED * summary["seeds"], SPANNING_SHARE * (succeeded + failed)):
+        found.append(f"only {succeeded} transactions across partitions succeeded; {failed} failed")
     return found
 
 

@@ -60,7 +60,7 @@ step = [
   {at = "0s", client = "a", command = "INCR h", error = "WRONGTYPE"},
   {at = "0s", client = "a", command = "SELECT 2"},
   {at = "0s", client = "a", command = "EXISTS h", via = "n3", reply = 0},
-  {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], error = "CROSSSLOT"},
+  {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], reply = [1, 1]},
   {at = "0s", command = ["MULTI", "INCR a", "INCR b", "EXEC"], bucket = "one", reply = [1, 1]},
   {at = "0s", command = "EVAL 'return ARGV[1] * 2' 0 21", reply = 42},
   {at = "0s", command = "BLPOP q 0", reply = ["q", "job"]},
@@ -70,9 +70,9 @@ step = [
   {every = "1s", command = "JSON.GET doc"},
 ]"#;
     let seen = &run(scenario, None)["clients"];
-    assert_eq!((number(&seen["total"]["ok"]), number(&seen["total"]["error"])), (18, 5));
+    assert_eq!((number(&seen["total"]["ok"]), number(&seen["total"]["error"])), (19, 4));
     assert_eq!(seen["unsupported"], json!({"JSON.GET": 3}));
-    assert_eq!(column(&seen["values"], "key"), json!(["h", "n:0", "n:1", "a", "b"]));
+    assert_eq!(column(&seen["values"], "key"), json!(["a", "b", "h", "n:0", "n:1", "a", "b"]));
     let text = sim(1, "run", &scenario.replace("42", "43").replace("\"5\"", "\"6\""), None);
     for part in ["line 14: expected 43 from EVAL", "expected exactly 6", "still waited"] {
         assert!(text.contains(part), "{part}: {text}");
@@ -214,6 +214,23 @@ step = [
 ]";
     let seen = &run(&format!("{TWO_SITES}{steps}"), None)["clients"];
     assert_eq!((number(&seen["keys"]), number(&seen["lost_writes"])), (4, 12));
+}
+
+#[test]
+fn a_transaction_across_partitions_needs_a_majority_and_feature_level_5() {
+    // It writes no key of its home partition, so only intents hold it when it is acknowledged.
+    let steps = "duration = '12s'
+step = [{rate = 1, command = ['MULTI', 'GET a', 'INCR b', 'INCR c', 'EXEC'], via = 'eu'}]";
+    let text = sim(0, "what-if -o json", &format!("{TWO_SITES}{steps}"), None);
+    let cases = &serde_json::from_str::<Value>(&text).unwrap()["cases"];
+    let case = |name: &str| items(cases).find(|it| it["fault"] == name).unwrap();
+    assert_eq!(case("no fault")["ok"], 12);
+    assert_eq!(items(&case("site eu down")["stops"]).count(), 1);
+    assert!(number(&case("cut eu | us")["only_on"]["eu"]) >= 3, "{text}");
+    assert!(items(cases).all(|it| it["lost_writes"] == 0));
+
+    let old = run(&format!("cluster.feature_level = 4\n{TWO_SITES}{steps}"), None);
+    assert_eq!(old["clients"]["total"]["error"], 12);
 }
 
 #[test]

@@ -320,7 +320,9 @@ impl Client {
 
     /// Pipelines the calls over one connection and returns their outcomes.
     pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
-        self.runtime.block_on(self.library.pipeline(calls))
+        // No tool relies on the order between keys, which would take a commit for each call.
+        let calls: Vec<_> = calls.iter().map(|it| it.clone().json("unordered", "true")).collect();
+        self.runtime.block_on(self.library.pipeline(&calls))
     }
 }
 

@@ -70,7 +70,7 @@ pub struct Config {
     /// The maximum number of client connections per address (per /64 for IPv6). Default: 1,000, and
     /// unlimited for loopback.
     pub connections_per_address_max: Option<usize>,
-    /// The timeout for a connection's first request to begin, in milliseconds.
+    /// The timeout for a connection's first request to begin, in milliseconds; 0 = none.
     pub first_request_ms: u64,
     /// The authentication timeout in milliseconds, if a token is required.
     pub auth_ms: u64,

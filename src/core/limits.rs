@@ -83,6 +83,11 @@ pub const TURN_STEPS: u64 = 2_000_000;
 /// Bytes of scripts that a shard caches for `EVALSHA`. The oldest are dropped. The cache takes at
 /// most 1/16 of the shard's memory.
 pub const SCRIPT_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of all libraries of functions together. Each shard keeps a copy.
+pub(crate) const FUNCTION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Size of the value in a `RESTORE`, counting 64 more bytes for each string. Its strings may take
+/// half of that after decompression.
+pub(crate) const RESTORE_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The time after which a blocked client looks at its keys again although nothing woke it, in
 /// milliseconds. That renews its registration at the leader.
 pub const BLOCKED_RENEWAL_MS: u32 = 3_000;
@@ -97,6 +102,15 @@ pub const SUBSCRIBER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory for the subscriptions of one connection, in bytes: about 25,000 channels or 450 patterns.
 /// A command that needs more subscribes to nothing.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Memory of a shard for tracked keys, in bytes, or a sixteenth of its budget if that is less:
+/// about 250,000 keys. Beyond it, keys are invalidated although they have not changed.
+pub(crate) const TRACKING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Memory for the prefixes that one connection tracks, in bytes: about 800. More are refused.
+pub(crate) const TRACKED_PREFIX_BYTES_MAX: usize = 64 * 1024;
+/// How long a node may be silent before tracking clients must flush their caches, in milliseconds.
+pub(crate) const TRACKING_TIMEOUT_MS: u64 = 2_000;
+/// Bytes of a command that MONITOR shows. The rest is cut off.
+pub(crate) const MONITORED_COMMAND_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
 /// Beyond that, the command fails.
 pub(crate) const TOPIC_LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -226,6 +240,9 @@ pub(crate) const PRE_READ_TIMEOUT_MS: u32 = 500;
 pub const CHANGE_TIMEOUT_MS: u32 = 10_000;
 /// Default timeout for verifying replicas, in milliseconds.
 pub const VERIFY_TIMEOUT_MS: u32 = 10_000;
+/// How long a Redis command waits for a node that has just started, or for a bucket whose policy is
+/// changing, in milliseconds. It is then refused with `UNAVAILABLE`.
+pub(crate) const COMMAND_HOLD_MS: u64 = 4_000;
 
 // # Protocol parsing
 
@@ -290,8 +307,8 @@ pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
 pub const PRESSURE_STALL_MS: u64 = 1_000;
 /// Size of one socket read under memory pressure, in bytes.
 pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
-/// Default timeout for a connection's first request, in milliseconds.
-pub const FIRST_REQUEST_MS_DEFAULT: u64 = 60_000;
+/// Default timeout for a connection's first request, in milliseconds. 0 means none.
+pub const FIRST_REQUEST_MS_DEFAULT: u64 = 0;
 /// Default authentication timeout, in milliseconds.
 pub const AUTH_MS_DEFAULT: u64 = 10_000;
 /// Default timeout from a request's first byte to its last, in milliseconds. It also applies
@@ -506,6 +523,21 @@ pub(crate) const LOG_DISK_STALL_MS: u64 = 500;
 /// The deletes that the leaders of all partitions together remember for WATCH. EXEC fails if an
 /// absent key was watched before the oldest of them.
 pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
+/// How long the coordinator of a small transaction across partitions may be silent, in
+/// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
+pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// How long a transaction across partitions may wait for others, in milliseconds, unless its client
+/// chose a timeout. A large one gets up to 30 seconds more.
+pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
+/// Bytes of keys, values and pages that a transaction across partitions may read. The collections
+/// that it moves to another partition may have [`BATCH_BYTES_MAX`].
+pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
+/// How long a transaction across partitions may take to lock its keys, in milliseconds. Then it
+/// starts again. A replica that has lost its data delays quorum writes that need it for as long.
+pub(crate) const PREPARE_MS_MAX: u64 = 3_000;
+/// The unfinished transactions across partitions that one partition records. Further ones are
+/// refused as overloaded.
+pub(crate) const INTENTS_MAX: usize = 1_024;
 /// Time between two heartbeats of a primary, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
 /// Silence of the primary after which a secondary seeks an election, in milliseconds.

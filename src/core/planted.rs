@@ -391,6 +391,8 @@ bugs! {
     EvictingWriteNotRaised = "evicting-write-not-raised",
     /// A snapshot keeps what the last write of a key replaced, and not the first. M9.
     SnapshotKeepsLaterValue = "snapshot-keeps-later-value",
+    /// The snapshots of a cut stay where they were opened. M9.
+    CutNotAligned = "cut-not-aligned",
     /// The survivor of a forced removal goes on with the pages of an unfinished catch-up. G3.
     TornTreesKept = "torn-trees-kept",
     /// The patch of a page stays when the page is deleted. G2.
@@ -438,6 +440,26 @@ bugs! {
     AdmissionUnlimited = "admission-unlimited",
     /// A subscription is confirmed while other nodes still believe that its node has none. U2.
     SubscriptionNotAnnounced = "subscription-not-announced",
+    /// A change between the read of a tracked key and the start of its watch is not reported. U4.
+    TrackingRaceIgnored = "tracking-race-ignored",
+    /// A replica acknowledges a plain write while its key has an intent.
+    WritePassesIntent = "write-passes-intent",
+    /// A replica answers a quorum read while its key has an intent.
+    ReadPassesIntent = "read-passes-intent",
+    /// A key that a transaction across partitions only reads is checked, but not locked.
+    NoIntentForReads = "no-intent-for-reads",
+    /// A partition prepares a transaction although a key has changed since it was read.
+    NoVersionCheck = "no-version-check",
+    /// The home commits a transaction before the other partitions have prepared it.
+    CommitBeforePrepare = "commit-before-prepare",
+    /// An old intent is dropped without asking its home.
+    IntentTimesOut = "intent-times-out",
+    /// The value of an intent takes the time at which it is applied as its timestamp.
+    FreshTimestamp = "fresh-timestamp",
+    /// The keys of an intent are not checked again once they are locked.
+    PrepareNotRechecked = "prepare-not-rechecked",
+    /// The home commits a transaction that it has reported as aborted.
+    CommitAfterAbort = "commit-after-abort",
 }
 
 /// A bug of either list.

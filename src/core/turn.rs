@@ -393,6 +393,9 @@ impl Worker {
         if self.shard.has_work() {
             self.shard.work(now, &mut self.store, &mut self.output, TURN_UNITS);
         }
+        if self.shard.is_tracking() {
+            self.shard.run_tracking(now, &mut self.store, &mut self.output);
+        }
         self.store.budget.shard = self.shard.memory_use();
         self.store.evicts = self.shard.has_evicting_buckets();
         self.store.share_values_from(self.shard.value_bytes_min());
@@ -470,6 +473,7 @@ impl Worker {
     pub fn deadline(&self) -> Option<Mono> {
         earliest([
             self.shard.deadline(),
+            self.shard.tracking_deadline(),
             self.earliest_deadline,
             self.batch_due,
             self.decisions.deadline,

@@ -23,6 +23,10 @@ pub struct Extras {
     pub advertise_port: Option<u16>,
     /// The same for other nodes.
     pub advertise_cluster_port: Option<u16>,
+    /// The optional port that serves only Sentinel clients.
+    pub sentinel_port: Option<u16>,
+    /// The optional port for Redis libraries in cluster mode.
+    pub redis_cluster_port: Option<u16>,
     /// Whether a secondary refuses writes and names the primary, instead of forwarding them.
     pub redirect: bool,
     /// The folder of the embedding model; `None` = where `peerage model fetch` puts it.
@@ -47,6 +51,8 @@ impl Default for Extras {
             site: None,
             advertise_port: None,
             advertise_cluster_port: None,
+            sentinel_port: None,
+            redis_cluster_port: None,
             redirect: false,
             model_dir: None,
             http_port: None,

@@ -24,7 +24,7 @@ use peerage_core::store::{
     CorruptionExt, Recovered, RecoveredShard, WalConfig, WalError, WalStatus,
 };
 use peerage_core::turn::Worker;
-use peerage_core::wire::{Facts, GaugesExt, Readiness};
+use peerage_core::wire::{Discovery, Facts, GaugesExt, Readiness};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use thiserror::Error;
@@ -379,6 +379,8 @@ pub impl Node {
         if extras.cluster.mode == Some(Mode::PrimarySecondary) {
             shared.stats.gauges.set_replication(Some(Replication::default()));
         }
+        Discovery::of(&shared.stats.gauges).own.sentinel_port = extras.sentinel_port;
+        Discovery::of(&shared.stats.gauges).own.redis_cluster_port = extras.redis_cluster_port;
         let mut node = Self {
             shared: Arc::new(shared),
             threads: Vec::new(),
@@ -461,6 +463,7 @@ pub fn check_settings(
     extras: &Extras,
 ) -> Result<(), StartError> {
     check(config)?;
+    check_optional_ports(config, extras)?;
     check_site(config, extras).map_err(|text| StartError::BadConfig { text })?;
     exposure(config, options).check(config)?;
     load_tls(extras, &advertised_host(config)?)?;
@@ -476,6 +479,21 @@ pub fn check_settings(
             shares.limit
         );
         return Err(StartError::BadConfig { text });
+    }
+    Ok(())
+}
+
+fn check_optional_ports(config: &Config, extras: &Extras) -> Result<(), StartError> {
+    let cluster_port = config.cluster_port.or(config.port.checked_add(CLUSTER_PORT_OFFSET));
+    let mut taken = vec![Some(config.port), cluster_port, extras.http_port];
+    for (name, port) in
+        [("sentinel-port", extras.sentinel_port), ("redis-cluster-port", extras.redis_cluster_port)]
+    {
+        if port.is_some() && taken.contains(&port) {
+            let text = format!("{name} must differ from the other ports of the node");
+            return Err(StartError::BadConfig { text });
+        }
+        taken.push(port);
     }
     Ok(())
 }
@@ -549,7 +567,7 @@ fn check_clients(config: &Config) -> Result<(), StartError> {
         format!("client-bytes-max must be at least {}", limits::CLIENT_BYTES_MIN)
     } else {
         let max_wait = [
-            ("first-request-ms", config.first_request_ms),
+            ("first-request-ms", config.first_request_ms.max(1)),
             ("auth-ms", config.auth_ms),
             ("request-ms", config.request_ms),
             ("unread-ms", config.unread_ms),
@@ -614,7 +632,10 @@ impl Addresses {
         };
         let (client_socket, clients) = bind("clients", config.host, config.port)?;
         let (peer_socket, peers) = bind("other nodes", config.host, cluster_port)?;
-        let sockets = Sockets { clients: client_socket, peers: peer_socket };
+        let mut sockets = Sockets { clients: vec![(client_socket, clients)], peers: peer_socket };
+        for port in extras.sentinel_port.into_iter().chain(extras.redis_cluster_port) {
+            sockets.clients.push(bind("clients", config.host, port)?);
+        }
         let client_port = extras.advertise_port.unwrap_or(clients.port());
         let cluster_port = extras.advertise_cluster_port.unwrap_or(peers.port());
         let tls = load_tls(extras, &host)?;

@@ -57,9 +57,11 @@ mod search;
 mod shrink;
 #[cfg(test)]
 mod siblings;
+mod spanning;
 pub mod strength;
 mod subscribers;
 mod trace;
+mod trackers;
 mod transactions;
 mod world;
 

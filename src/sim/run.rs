@@ -18,14 +18,14 @@ use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
 use super::oracle::cluster::sites;
 use super::oracle::{
-    GroundTruth, Violation, clock_size, contents, converged, liveness, pages, quorums,
+    GroundTruth, Violation, clock_size, contents, converged, intents, liveness, pages, quorums,
 };
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
 use super::world::{POLL_US, Place, Process, SETTLING_US, SimEvent, Tally, World};
 use super::{
     cache, chains, consumers, convergent, conversions, disaster, faults, ordered, races, search,
-    transactions,
+    spanning, transactions,
 };
 use crate::OptionsExt;
 use crate::faults::Planned;
@@ -115,6 +115,7 @@ pub(super) fn run_phases(world: &mut World) {
         convergent::create_bucket(world);
         cache::create_bucket(world);
         chains::create_bucket(world);
+        spanning::create_bucket(world);
         conversions::open(world);
         work(world);
         world.clients.stop();
@@ -256,6 +257,7 @@ fn check_final_state(world: &mut World) {
     converged::await_rebuilds(world);
     conversions::await_end(world);
     converged::await_convergence(world);
+    intents::await_resolution(world);
     quorums::await_purges(world);
     // Read twice: the first round triggers read repair, and the second must find what the first
     // returned. First wait for retry markers to be collected, because that rewrites records.
@@ -280,11 +282,13 @@ fn check_final_state(world: &mut World) {
     }
     world.env.books.check("D1 T1 V1");
     races::check_final_state(world);
+    spanning::check_final_state(world);
     transactions::check_final_state(world);
     convergent::check_final_state(world);
     cache::check_final_state(world);
     chains::check_final_state(world);
     conversions::check_final_state(world);
+    intents::await_resolution(world);
     // Wait for the second round's repairs to reach the disks.
     world.run_until(world.env.now_us + STRAGGLERS_US);
     converged::check_converged(world);

@@ -15,7 +15,6 @@ from urllib.parse import quote
 from harness import PATIENCE, PEERAGE, ROOT, cli, wait_for
 from harness.case import Case
 
-#: One tag, so that no command is refused only because its keys lie in several partitions.
 OWN, FOREIGN = "{t}shop:", "{t}secret:"
 USERS = {
     "root": ["--role", "admin"],
@@ -40,6 +39,7 @@ KEY_WORDS = {"key", "newkey", "source", "destination", "key ..."}
 #: Arguments by their names. Any other is 1.
 ARGUMENTS = {
     "cursor": "0",
+    "db": "2",
     "timeout": "0.01",
     "pattern": "*",
     "channel": "secret",
@@ -55,7 +55,8 @@ HARMLESS = re.compile(
     r"|sunsubscribe|waitaof|pubsub shardnumsub|role|sentinel .*"
     r"|kv\.(conflicts|consistency|id|search|session)|command( (count|docs|getkeys|help|info|list))?"
     r"|client (getname|getredir|help|id|info|kill|list|no-evict|no-touch|reply|setinfo|setname"
-    r"|tracking|unblock)|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
+    r"|caching|tracking|trackinginfo|unblock)"
+    r"|config (get|help)|pubsub (help|numsub)|script (exists|help|load)"
     r"|cluster (countkeysinslot|getkeysinslot|help|info|keyslot|myid|nodes|shards|slots)"
     r"|(memory|object|xgroup|xinfo) help"
 )
@@ -388,6 +389,15 @@ class Access(Case):
         self.refused(client.call("EVAL", RELAY, 0, "GET", ""))
         self.assertEqual(self.json("shop").json("COUNT")["count"], 3)
         self.assertEqual(sorted(self.json("moving").json("KEYS")["keys"]), own[:2])
+
+    def test_keys_move_only_to_the_databases_of_the_user(self):
+        client = self.redis("shop")
+        client.say("SET cart:moved 1")
+        for command in ("MOVE cart:moved 1", "COPY cart:moved cart:copy DB 1"):
+            self.refused(client.say(command))
+            self.refused(client.call("EVAL", RELAY, 0, *command.split()))
+        self.refused(client.call("EVAL", RELAY, 0, "COPY", "cart:moved", "secret", "DB", 2))
+        self.assertEqual(client.say("MOVE cart:moved 2"), 1)
 
     def test_a_script_that_leaves_the_scope_applies_nothing(self):
         script = f"redis.call('SET', '{OWN}mark', 1) pcall(redis.call, unpack(ARGV)) return 1"

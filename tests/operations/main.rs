@@ -18,6 +18,7 @@ mod migration;
 #[path = "../redis/reference.rs"]
 mod reference;
 mod settings;
+mod spanning;
 
 use std::process::{Child, Command, Output};
 

@@ -149,10 +149,10 @@ fn a_timeout_gives_null_and_later_commands_wait_for_it() {
     let mut client = nodes[0].resp();
     let commands = "BLPOP q 0.1 | RPUSH q x | BLPOP q 0 | BLMOVE q q LEFT LEFT 0.01 | \
                     XREAD BLOCK 10 STREAMS s $ | SET q v | BLPOP q 0 | BLPOP q -1 | \
-                    BLMOVE a b LEFT LEFT 0";
+                    BLMOVE a b LEFT LEFT 0.01";
     assert_eq!(
         replies(&mut client, commands),
-        "nil | 1 | [q x] | nil | nil | OK | WRONGTYPE | ERR | CROSSSLOT"
+        "nil | 1 | [q x] | nil | nil | OK | WRONGTYPE | ERR | nil"
     );
 }
 

@@ -21,11 +21,13 @@
 //! | `$field` | one of a few names of fields and members |
 //! | `$index` | a small number, often negative |
 //! | `$script`, `$sha` | one of [`SCRIPTS`]; the digest of the last one that was drawn |
+//! | `$library` | a library whose function `f` is such a script |
 //! | `$undeclared` | one of [`UNDECLARED`] |
 //! | `$local` | the commands of a template that a transaction may contain |
 //! | `$blind`, `$read` | an unconditional write; a read |
 //!
-//! After a template's first word `=`, all its keys lie in one partition.
+//! After a template's first word `=`, all its keys have the tag `{t}`. Every other sequence drops
+//! all tags, so that its commands span partitions.
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -88,6 +90,9 @@ const LOCAL: &[(u32, &str)] = &[
     (3, "= SMOVE $key $key $field"),
     (10, "= (EVAL|EVAL|EVAL|EVAL_RO) $script 2 $key $key ($value|$int) $field"),
     (6, "= (EVAL|EVAL|EVAL_RO) $undeclared 1 $key $key $key ($value|$int)"),
+    (4, "= (FCALL|FCALL|FCALL_RO) (f|f|F|g) (2|2|2|2|-1|x|9) $key $key ($value|$int) $field"),
+    (1, "SET {t}dumped ($value|$int) ; DUMP ({t}dumped|{t}absent)"),
+    (1, "RESTORE $key (0|-1|x) $value (REPLACE|) (ABSTTL|IDLETIME $index|FREQ $int|FREQ|FOO|)"),
     (1, "EVAL $script (-1|x|9) $key"),
     (1, "(PUBLISH $field $value|PING|ECHO $value)"),
 ];
@@ -114,6 +119,8 @@ const TEMPLATES: &[(u32, &str)] = &[
         "(SUBSCRIBE a ; GET a ; |PSUBSCRIBE a* ; PING ; |)\
          UNSUBSCRIBE a ; PUNSUBSCRIBE a*",
     ),
+    (6, "= FUNCTION LOAD (REPLACE|REPLACE|FOO|) $library ; FCALL f 2 $key $key $int $field"),
+    (1, "FUNCTION (DELETE own|STATS|KILL|FLUSH x|RESTORE x|LIST WITHCODE|LIST LIBRARYNAME O*)"),
     (1, "(PUBSUB NUMSUB b c|FUNCTION FLUSH|FUNCTION LIST|UNSUBSCRIBE|PUNSUBSCRIBE)"),
     (2, "SELECT (1|15|16|-1) ; $local ; (FLUSHDB|FLUSHDB SYNC|FLUSHDB x|KEYS *) ; SELECT 0"),
     (1, "(FLUSHALL|FLUSHDB) ; RANDOMKEY ; SET $key $value ; RANDOMKEY"),
@@ -135,7 +142,7 @@ const ALL_LOCAL: &[&[(u32, &str)]] =
 const ALL_OTHERS: &[&[(u32, &str)]] =
     &[TEMPLATES, bits::OTHERS, lists::BLOCKING, sorted_sets::BLOCKING, streams::OTHERS];
 
-/// What a transaction across partitions may contain.
+/// Unconditional writes, and reads.
 const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
                      SET $key $value KEEPTTL|SET $key $value PXAT 1|\
                      SETEX $key $bad $value|MSET $key $value $key $value|DEL $key|\
@@ -144,7 +151,8 @@ const BLIND: &str = "(SET $key $value|SET $key $value EX $s|\
 const READ: &str = "(GET $key|MGET $key $key|HGETALL $key|SUNION $key $key|TTL $key|TYPE $key)";
 
 /// Scripts for two keys and two arguments. A tilde stands for a space.
-const SCRIPTS: [&str; 15] = [
+const SCRIPTS: [&str; 16] = [
+    "return~redis.call('restore',KEYS[2],0,redis.call('dump',KEYS[1])~or~'','replace')",
     // Redis converts 2^63 to an integer with a C cast, whose result depends on the processor.
     "return~math.min(redis.call('incrby',KEYS[1],ARGV[1]),2^62)",
     "return~redis.pcall('hset',KEYS[1],ARGV[2],ARGV[1])",
@@ -186,6 +194,7 @@ const NOT_COMPARED: &[&str] = &[
     "config",
     "hello",
     "info",
+    "monitor",
     "quit",
     "readonly",
     "readwrite",
@@ -236,6 +245,8 @@ pub(crate) struct Generator {
     values: u64,
     /// Whether the keys of the current template must lie in one partition.
     is_local: bool,
+    /// Whether the current sequence keeps its tags.
+    has_tags: bool,
     script: String,
     /// The multiples of [`TTL_STEP_S`] that this sequence has not used. Two equal TTLs would make
     /// `GT` and `LT` depend on timing.
@@ -245,7 +256,7 @@ pub(crate) struct Generator {
 impl Generator {
     pub(crate) fn new(random: Xoshiro256PlusPlus) -> Self {
         let (keys, script) = (Vec::new(), String::new());
-        Self { random, keys, values: 0, is_local: false, script, ttls: Vec::new() }
+        Self { random, keys, values: 0, is_local: false, has_tags: false, script, ttls: Vec::new() }
     }
 
     /// Starts a sequence on `count` keys. Half share a hash tag, and one may be empty.
@@ -256,6 +267,7 @@ impl Generator {
             number => format!("k{number}"),
         };
         self.keys = (0..count).map(|_| key()).collect();
+        self.has_tags = !self.has_tags;
         self.ttls = (5..500).collect();
     }
 
@@ -264,9 +276,13 @@ impl Generator {
         self.is_local = false;
         let template = self.weighted(&[ALL_LOCAL, ALL_OTHERS].concat().concat());
         // A tilde alone is an option of XTRIM.
-        let spaced = |word: String| if word == "~" { word } else { word.replace('~', " ") };
+        let spaced = |word: String| {
+            if word == "~" { word } else { word.replace('~', " ").replace("\\n", "\n") }
+        };
         let with_spaces = |words: Command| words.into_iter().map(spaced).collect();
-        self.expand(template).split(" ; ").map(command).map(with_spaces).collect()
+        let line = self.expand(template);
+        let line = if self.has_tags { line } else { line.replace("{t}", "t") };
+        line.split(" ; ").map(command).map(with_spaces).collect()
     }
 
     fn weighted(&mut self, templates: &[(u32, &'static str)]) -> &'static str {
@@ -320,7 +336,15 @@ impl Generator {
                 self.script = self.pick(&SCRIPTS).to_owned();
                 self.script.clone()
             }
-            "$undeclared" => self.pick(&UNDECLARED).to_owned(),
+            "$undeclared" if self.has_tags => self.pick(&UNDECLARED).to_owned(),
+            // Only a script's first call is sure to be ordered with commands on other partitions.
+            "$library" => format!(
+                "#!lua~name=own\\nredis.register_function{{function_name='f',flags={{{}}},\
+                 callback=function(KEYS,ARGV)~{}~end}}",
+                self.pick(&["", "", "'no-writes'"]),
+                self.pick(&SCRIPTS)
+            ),
+            "$undeclared" => format!("{}~--{}", self.pick(&UNDECLARED), self.fill("$value")),
             "$sha" => {
                 let sha1 =
                     digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script.replace('~', " ").as_bytes());
@@ -373,7 +397,13 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
         items.sort();
         items
     };
+    let has_scores = name.starts_with('Z') || name.starts_with("BZ");
+    let [ours, redis] = &[ours, redis].map(|it| if has_scores { by_value(it) } else { it.clone() });
     match (name, ours, redis) {
+        // The version and the checksum depend on the release of Redis.
+        ("DUMP", Value::Bulk(ours), Value::Bulk(redis)) => {
+            ours[..ours.len() - 10] == redis[..redis.len() - 10]
+        }
         ("EXEC", Value::Array(ours), Value::Array(redis)) => {
             let mut results = queued.iter().zip(ours.iter().zip(redis));
             [ours.len(), redis.len()] == [queued.len(); 2]
@@ -401,6 +431,17 @@ pub(crate) fn agrees(command: &Command, queued: &[Command], ours: &Value, redis:
         }
         ("XINFO" | "XPENDING", ..) => streams::agrees(name, ours, redis),
         _ => ours == redis,
+    }
+}
+
+/// Spells equal numbers alike, because Redis 7.0 prints scores with more digits than 7.2.
+fn by_value(reply: &Value) -> Value {
+    match reply {
+        Value::Array(items) => Value::Array(items.iter().map(by_value).collect()),
+        Value::Bulk(text) if let Ok(number) = String::from_utf8_lossy(text).parse::<f64>() => {
+            Value::text(&format!("{number:e}"))
+        }
+        other => other.clone(),
     }
 }
 

@@ -29,6 +29,11 @@ fn contents(node: &Node) -> Vec<String> {
     all
 }
 
+/// Only a single-partition database counts its keys in a transaction.
+fn is_spread(client: &mut Resp) -> bool {
+    replies(client, "MULTI | DBSIZE | EXEC") == "OK | ERR | EXECABORT"
+}
+
 #[test]
 fn every_type_and_ttl_survives_conversions_and_a_crash() {
     let mut nodes = Node::cluster(3, &["--shards", "2", "--partitions", "4"]);
@@ -46,10 +51,11 @@ fn every_type_and_ttl_survives_conversions_and_a_crash() {
 
     let plan = done(&nodes[0], "cluster set-redis-mode standalone --dry-run");
     assert!(plan.contains("default: 305 keys"), "{plan}");
-    assert_eq!(replies(&mut client, "RENAMENX k1 k2"), "CROSSSLOT");
+    assert!(is_spread(&mut client));
     done(&nodes[1], "cluster set-redis-mode standalone --yes");
     let steps = format!("RENAMENX k1 k2 | CLUSTER INFO | SCAN {cursor}");
     assert_eq!(replies(&mut client, &steps), "0 | ERR | ERR");
+    assert!(!is_spread(&mut client));
     assert_eq!(contents(&nodes[2]), before);
 
     let back = json!({"cmd": "BUCKET_CONVERT", "bucket": "default", "single_partition": false});
@@ -61,7 +67,7 @@ fn every_type_and_ttl_survives_conversions_and_a_crash() {
     nodes.iter_mut().for_each(Node::start);
     Node::wait_connected(&nodes);
     assert_eq!(contents(&nodes[1]), before);
-    assert_eq!(replies(&mut nodes[1].resp(), "RENAMENX k1 k2"), "CROSSSLOT");
+    assert!(is_spread(&mut nodes[1].resp()));
 
     nodes[2].kill();
     nodes[0].wait_unreachable(&nodes[2]);
@@ -115,5 +121,5 @@ fn a_conversion_that_waits_for_a_node_can_be_cancelled() {
     assert_eq!(replies(&mut client, "GET k1 | DBSIZE"), "UNAVAILABLE | UNAVAILABLE");
     done(&nodes[0], "bucket cancel default");
     assert_eq!(text(&client.say_with_retries("GET k1")), "v1");
-    assert_eq!(replies(&mut client, "RENAME k1 k2"), "CROSSSLOT");
+    assert!(is_spread(&mut client));
 }

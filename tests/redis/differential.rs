@@ -50,6 +50,16 @@ fn five_nodes_answer_as_redis_does() {
 }
 
 #[test]
+fn standalone_mode_answers_as_redis_does() {
+    compare(crate::order::standalone);
+}
+
+#[test]
+fn a_linearizable_database_answers_as_redis_does() {
+    compare(crate::order::linearizable);
+}
+
+#[test]
 fn a_primary_and_two_secondaries_answer_as_redis_does() {
     compare(|| Node::cluster(3, &["--mode", "primary-secondary", "--shards", "2"]));
 }

@@ -39,7 +39,7 @@ const GEO: &str = "\
     ZRANGE @(d 0 -1 WITHSCORES|e 10 500 BYSCORE)";
 
 const OPTIONS: &str = "\
-    ZADD @z (1|2.5) (a|b)
+    ZADD @z (1|2.5|19.99|1e17|5e18|1e-5|0.00012345|12345.1234567) (a|b)
     (ZRANK|ZREVRANK) @(z|z|k|none) (a|b|c) (WITHSCORE|WITHSCORE x|FOO|)
     SET @k (1|2) (IFEQ (1|2)|NX IFEQ 1|) (GET|) (KEEPTTL|)
     (GET @k|DEL @k|SET @z 1 IFEQ 1|SET @k 1 IFEQ)
@@ -99,6 +99,25 @@ fn sort_and_lcs_answer_as_in_redis() {
 fn geo_commands_answer_as_in_redis() {
     let Some(reference) = Reference::start() else { return };
     compare(&reference, GEO);
+}
+
+#[test]
+fn the_nearest_and_farthest_of_many_places_are_those_of_redis() {
+    let Some(reference) = Reference::start() else { return };
+    let (nodes, mut random) = (cluster(1, 1), generator());
+    let mut clients = [nodes[0].resp(), reference.resp()];
+    let search = "GEOSEARCH g FROMLONLAT $point (BYRADIUS $size|BYBOX $size $size) km (ASC|DESC) \
+        COUNT (1|5|100)";
+    for round in 0..200 {
+        let places: Vec<_> = (0..50).map(|index| format!("$point {round}:{index}")).collect();
+        let add = format!("GEOADD g {}", places.join(" "));
+        let line = expand(if round < 100 { &add } else { search }, &mut random);
+        let [ours, redis] = clients.each_mut().map(|it| it.say(&line));
+        assert_eq!(ours, redis, "{line}");
+    }
+    // Reading all 5,000 members each time would pass the limit of a script.
+    let script = "for i = 1, 100 do redis.call('georadius', 'g', 0, 0, 2e4, 'km', 'count', 5) end";
+    assert_eq!(clients[0].call(&[b"EVAL", script.as_bytes(), b"1", b"g"]), Value::Null);
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn a_transaction_publishes_after_its_commit_and_only_then() {
     subscriber.say("SUBSCRIBE done");
     let failed = "WATCH k | SET k 0 | MULTI | SET k 1 | PUBLISH done 1 | EXEC";
     assert_eq!(replies(&mut writer, failed), "OK | OK | OK | QUEUED | QUEUED | nil");
-    let aborted = b"redis.call('publish', 'done', 2) redis.call('get', 'other')";
+    let aborted = b"redis.call('publish', 'done', 2) local s = 'x' while true do s = s .. s end";
     assert_eq!(text(&writer.call(&[b"EVAL", aborted, b"1", b"k"])), "ERR");
     let id = "KV.ID 0123456789abcdef0123456789abcdef";
     let committed = format!("{id} | MULTI | SET k 3 | PUBLISH done 3 | EXEC");

@@ -28,9 +28,8 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("local t = {} while true do t[#t + 1] = {t, t, t, t, t, t, t, t} end", "memory"),
         ("local s = 'x' while true do s = s .. s end", "the script"),
         ("pcall(function() local t while true do t = {t, t, t, t} end end)", "memory"),
-        ("return redis.call('get', 'other')", "'other', which lies in another partition"),
-        ("pcall(redis.call, 'del', KEYS[1], 'other')", "another partition"),
-        ("redis.pcall('dump', KEYS[1])", "DUMP is not supported in a script"),
+        ("redis.call('del', 'other') return (''):rep(2e9)", "instructions"),
+        ("redis.pcall('migrate', KEYS[1])", "MIGRATE is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
         ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
     ] {

@@ -4,10 +4,12 @@ use crate::cases::{replies, text};
 use crate::common::disk::SmallDisk;
 use crate::common::{Node, skip, wait_for};
 
+const QUESTION: [&[u8]; 3] = [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"shop"];
+
 /// The node that a Sentinel names, once that is running and has the role.
 fn master(nodes: &mut [Node], sentinel: usize) -> usize {
     wait_for("a master", || {
-        let named = text(&nodes[sentinel].resp().say("SENTINEL GET-MASTER-ADDR-BY-NAME shop"));
+        let named = text(&nodes[sentinel].resp().try_call(&QUESTION)?);
         let index = nodes.iter().position(|it| named == format!("[127.0.0.1 {}]", it.port))?;
         (nodes[index].runs() && text(&nodes[index].resp().say("ROLE")).starts_with("[master 0 ["))
             .then_some(index)
@@ -44,9 +46,9 @@ fn a_sentinel_names_a_live_master_and_announces_the_next() {
 
         nodes[(first + 2) % 3].kill();
         wait_for("a node without a majority to name nobody", || {
-            let steps = "SENTINEL CKQUORUM shop | SENTINEL GET-MASTER-ADDR-BY-NAME shop";
-            (replies(&mut client, steps) == "NOQUORUM | nil").then_some(())
+            nodes[witness].resp().try_call(&QUESTION).is_none().then_some(())
         });
+        assert_eq!(replies(&mut client, "SENTINEL CKQUORUM shop"), "NOQUORUM");
     }
 }
 

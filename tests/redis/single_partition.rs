@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cases::{replies, text};
 use crate::cluster;
-use crate::common::{Node, Resp, Value, cli, folder, printed, wait_for};
+use crate::common::{Node, Resp, cli, folder, printed, wait_for};
 
 /// Runs the command line against a node, and returns whether it succeeded and what it printed.
 pub(crate) fn run(node: &Node, line: &str) -> (bool, String) {
@@ -39,11 +39,10 @@ fn fill(client: &mut Resp, count: usize) {
 }
 
 #[test]
-fn a_single_partition_database_has_no_crossslot() {
+fn a_single_partition_database_lists_its_keys_in_transactions() {
     let nodes = cluster(3, 2);
     let (mut early, mut ordinary) = (database(&nodes[2], 1), database(&nodes[2], 2));
-    let Value::Error(error) = early.say("RENAME a b") else { panic!("a and b lie apart") };
-    assert!(error.starts_with("CROSSSLOT ") && error.contains("--single-partition"), "{error}");
+    assert_eq!(replies(&mut early, "MULTI | KEYS * | EXEC"), "OK | ERR | EXECABORT");
     done(&nodes[0], "bucket set db1 --single-partition");
     done(&nodes[1], "bucket set default --single-partition");
     let listed = done(&nodes[1], "bucket list -o jsonl");

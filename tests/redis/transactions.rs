@@ -16,7 +16,7 @@ fn exec(client: &mut Resp, commands: &str) -> String {
 }
 
 #[test]
-fn across_partitions_a_transaction_is_a_batch_or_reads_or_refused() {
+fn across_partitions_a_transaction_reads_writes_and_watches() {
     for nodes in [cluster(1, 2), cluster(5, 1)] {
         let (mut client, mut other) = (nodes[0].resp(), nodes[nodes.len() - 1].resp());
         assert_eq!(replies(&mut client, "MSET a old b old | SADD c m"), "OK | 1");
@@ -25,19 +25,13 @@ fn across_partitions_a_transaction_is_a_batch_or_reads_or_refused() {
         let reads = "MGET a b d e | SCARD c | TTL b | EXISTS d";
         assert_eq!(exec(&mut other, reads), "[[nil new 1 nil] 0 -1 1]");
         assert!(other.say("TTL d").int() > 800);
-        for refused in
-            ["DEL b | INCR d", "DEL b | GET d", "DEL b | EXPIRE d 1", "DEL b | SET far 1 NX"]
-        {
-            assert_eq!(exec(&mut client, refused), "CROSSSLOT", "{refused}");
+        assert_eq!(exec(&mut client, "DEL b | INCR d | GET d | SET far 1 NX"), "[1 2 2 OK]");
+        for (meanwhile, expected) in [("INCR d", "nil"), ("INCR e", "[1]")] {
+            client.say("WATCH d");
+            other.say(meanwhile);
+            assert_eq!(exec(&mut client, "DEL far"), expected);
         }
-        assert_eq!(
-            replies(&mut client, "RENAME b far | MSETNX far 1 d 1"),
-            "CROSSSLOT | CROSSSLOT"
-        );
-        client.say("WATCH d");
-        assert_eq!(replies(&mut client, "MULTI | DEL b"), "OK | QUEUED");
-        assert!(matches!(client.say("EXEC"), Value::Error(error) if error.contains("{tag}")));
-        assert_eq!(replies(&mut other, "MGET b d far"), "[new 1 nil]");
+        assert_eq!(replies(&mut other, "MGET b d far"), "[nil 3 nil]");
     }
 }
 
@@ -75,7 +69,7 @@ fn a_transaction_past_a_limit_applies_nothing() {
     );
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | APPEND {{t}}s {half}")), "ERR");
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | SET {{t}}l {half}{half}")), "EXECABORT");
-    assert_eq!(exec(&mut client, "SET {t}k v | DUMP {t}g"), "EXECABORT");
+    assert_eq!(exec(&mut client, "SET {t}k v | MIGRATE {t}g"), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | KEYS *"), "EXECABORT");
     let keys: Vec<String> = (0..BATCH_KEYS_MAX).map(|number| format!("{{t}}{number}")).collect();
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | DEL {}", keys.join(" "))), "EXECABORT");

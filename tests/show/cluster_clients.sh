@@ -3,7 +3,7 @@
 # RedisCluster, ioredis Cluster and redis-benchmark --cluster. They find replicas by CLUSTER SLOTS
 # and NODES. No reply may redirect, and every single-key request must reach a replica directly.
 # valkey-glide assumes that a node belongs to only one shard, so some of its requests are forwarded;
-# none is redirected.
+# none is redirected. On the Redis Cluster port, redis-py and ioredis find each key once.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
@@ -163,4 +163,31 @@ for count in 3 5; do
         "$others of 20 keys asked everywhere"
     kill_all
 done
+
+NODE_PATH=$clients/node_modules "$python" - <<'PY'
+import redis
+from harness import Connection, form, free_port, run, temporary_nodes, wait_for, wait_healthy
+
+IOREDIS = """
+const client = new (require("ioredis").Cluster)([{ host: "127.0.0.1", port: process.argv[1] }]);
+client.once("ready", async () => {
+  const lists = await Promise.all(client.nodes("master").map((node) => node.keys("*")));
+  console.log(lists.flat().join(" "));
+  client.disconnect();
+});
+"""
+with temporary_nodes(3) as nodes:
+    ports, keys = [free_port() for _ in nodes], sorted(f"k{number}" for number in range(100))
+    for node, port in zip(nodes, ports):
+        node.flags += ["--redis-cluster-port", port]
+    form(nodes)
+    for node, line in zip(nodes, map(Connection, ports)):
+        wait_healthy(node)
+        wait_for("ports", lambda: {it[2][1] for it in line.call("CLUSTER", "SLOTS")} == set(ports))
+    client = redis.RedisCluster("127.0.0.1", ports[0], decode_responses=True)
+    client.mset_nonatomic(dict.fromkeys(keys, "v"))
+    assert sorted(run("node", "-e", IOREDIS, ports[0]).split()) == keys
+    assert sorted(client.scan_iter()) == keys
+    assert client.dbsize(target_nodes=client.PRIMARIES) == len(keys)
+PY
 verdict PASS "cluster clients went to an owner in one hop, and nothing was redirected"

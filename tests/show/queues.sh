@@ -1,31 +1,34 @@
 #!/usr/bin/env bash
-# Job queue libraries, unmodified, on three nodes. Producers use the first node, and workers the
-# other two. The versions are pinned in queues/, except Sidekiq, which is Debian's ruby-sidekiq.
+# Job queue libraries and Symfony's tag-aware cache, unmodified. Producers use the first node, and
+# workers the next two. The versions are pinned in queues/; Sidekiq and Symfony are Debian's.
 #
-#   [BACKLOG=5000] tests/show/queues.sh [--redis | --primary-secondary] [CASE ...]
+#   [BACKLOG=1000] tests/show/queues.sh [--redis | --standalone | --primary-secondary] [CASE ...]
 #
-#   bullmq celery rq dramatiq sidekiq   masterless, with --redis-mode standalone
-#   bullmq-tag                          masterless, with a {tag} prefix in an ordinary database
-#   bullmq-primary                      primary-secondary mode
+#   bullmq celery rq dramatiq sidekiq symfony   five nodes with default settings
+#   bullmq-tag                                  the same, with a {tag} prefix
+#   bullmq-standalone                           three nodes with --redis-mode standalone
+#   bullmq-primary                              three nodes in primary-secondary mode
+#   outages                                     all queues while nodes are killed and one joins
 #
 # The default is every case. --redis runs them against one redis-server instead, which checks the
-# cases themselves, and --primary-secondary runs them all in that mode. BACKLOG is the number of
+# cases themselves, and the other options run them in that mode. BACKLOG is the number of
 # tasks that wait before Celery's workers start.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 need redis-cli redis-tools
 
 forced=
-case ${1:-} in --redis | --primary-secondary) forced=${1#--} && shift ;; esac
-[ $# -gt 0 ] || set -- bullmq celery rq dramatiq sidekiq bullmq-tag bullmq-primary
+case ${1:-} in --redis | --standalone | --primary-secondary) forced=${1#--} && shift ;; esac
+[ $# -gt 0 ] || set -- bullmq celery rq dramatiq sidekiq symfony bullmq-tag bullmq-standalone \
+    bullmq-primary outages
 declare -A databases=([bullmq]=1 [celery]=2 [rq]=3 [dramatiq]=4 [sidekiq]=5 [bullmq-tag]=0
-    [bullmq-primary]=6)
+    [bullmq-primary]=6 [bullmq-standalone]=7 [symfony]=8 [outages]=0)
 for case in "$@"; do
     [ -n "${databases[$case]:-}" ] || fail "no case $case; there are: ${!databases[*]}"
 done
 
 running=
-serve() { # serve standalone|masterless|primary-secondary|redis: replaces other servers
+serve() { # serve standalone|masterless|primary-secondary|redis|none: replaces other servers
     [ "$running" != "$1" ] || return 0
     kill_all
     running=$1
@@ -35,7 +38,9 @@ serve() { # serve standalone|masterless|primary-secondary|redis: replaces other 
         ports=("$redis_port" "$redis_port" "$redis_port")
     elif [ "$1" = standalone ]; then
         start_cluster --redis-mode standalone
-    else
+    elif [ "$1" = masterless ]; then
+        ring_size=5 start_cluster
+    elif [ "$1" != none ]; then
         start_cluster --mode "$1"
     fi
 }
@@ -53,6 +58,16 @@ run_case() { # run_case CASE
         need sidekiq ruby-sidekiq
         "${limit[@]}" ruby "$here/queues/sidekiq_jobs.rb"
         ;;
+    symfony)
+        need php "php-cli, php-redis and php-symfony-cache"
+        "${limit[@]}" php "$here/queues/symfony_cache.php"
+        ;;
+    outages)
+        need sidekiq ruby-sidekiq
+        node_packages "$here/queues/package.json" "$clients/queues"
+        python_packages "$here/queues/requirements.txt" "$clients/queues/venv"
+        (cd "$here/queues" && PEERAGE=$PEERAGE "${limit[@]}" "$python" -B outages.py)
+        ;;
     *)
         python_packages "$here/queues/requirements.txt" "$clients/queues/venv"
         (cd "$here/queues" && "${limit[@]}" "$python" -m unittest "$1_jobs")
@@ -60,16 +75,18 @@ run_case() { # run_case CASE
     esac
 }
 
-export QUEUE_URLS QUEUE_FOLDER
+export QUEUE_URLS QUEUE_FOLDER BACKLOG=${BACKLOG:-$(size 1000 5000)}
 failed=()
 for case in "$@"; do
     echo "== $case ($SECONDS s)"
     database=${databases[$case]}
-    mode=standalone
-    [ "$case" != bullmq-tag ] || mode=masterless
-    [ "$case" != bullmq-primary ] || mode=primary-secondary
-    serve "${forced:-$mode}"
-    QUEUE_URLS=$(printf "redis://127.0.0.1:%s/$database " "${ports[@]}")
+    case $case in
+    bullmq-standalone) serve "${forced:-standalone}" ;;
+    bullmq-primary) serve "${forced:-primary-secondary}" ;;
+    outages) serve none ;;
+    *) serve "${forced:-masterless}" ;;
+    esac
+    QUEUE_URLS=$(printf "redis://127.0.0.1:%s/$database " "${ports[@]:0:3}")
     QUEUE_FOLDER=$work/$case
     mkdir "$QUEUE_FOLDER"
     if ! run_case "$case"; then

@@ -11,7 +11,7 @@
 #   PEERAGE_PLANTED   a binary with planted bugs, so that page.sh draws real violations
 #
 # They need Python 3.11 and the Debian packages python3-venv, redis-tools, ruby-sidekiq, iproute2,
-# strace, procps and chromium.
+# strace, procps, php-cli, php-predis, php-redis, php-symfony-cache and chromium.
 set -euo pipefail
 source "$(dirname "$0")/../harness/lib.sh"
 
@@ -20,10 +20,13 @@ source "$(dirname "$0")/../harness/lib.sh"
 table='clients busy    clients.sh
 clients busy    cluster_clients.sh
 clients busy    libraries.sh
+clients busy    caches.sh
 clients busy    python.sh
 queues  busy    queues.sh
 queues  busy    queues/faults.py
+queues  busy    transfers.py
 queues  busy    sentinel.sh
+queues  busy    failover.sh
 records busy    records/grow.sh
 records busy    records/import_export.sh
 records busy    records/search_fields.py

@@ -153,6 +153,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "marks",
             "redis::pubsub",
             "redis::sha1_hex",
+            "redis::tracking",
             "search",
             "turn",
             "store",
@@ -171,6 +172,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "planted",
             "marks",
             "wire",
+            "redis::rdb",
             "cluster",
             "search",
             "client",
@@ -380,6 +382,8 @@ pub(crate) fn purity(file: &File) -> Vec<String> {
     found.retain(|word| file.path != "src/core/wire/status/gauges.rs" || **word != "Mutex");
     // The same holds for the slow log and the samples, which are part of the gauges.
     found.retain(|word| !file.path.starts_with("src/core/wire/diagnostics/") || **word != "Mutex");
+    // The RDB reader takes its bytes through the trait `Read`, and opens nothing itself.
+    found.retain(|word| !file.path.starts_with("src/core/redis/rdb/") || **word != "std::io");
     found.extend(hashed.filter(|_| !file.shipped.contains("Hasher")));
     found.into_iter().map(|word| format!("names {word}")).collect()
 }

@@ -109,7 +109,7 @@ struct PolicyFlags {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     linearizable: Option<bool>,
-    /// Keep all keys in one partition, so that transactions and scripts may use any of them; a
+    /// Keep all keys in one partition, which makes transactions and scripts on them cheaper; a
     /// bucket with keys is paused and converted, and every node must be up [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]

@@ -6,6 +6,7 @@ mod bucket_removal;
 pub(super) mod certs;
 pub(super) mod cluster;
 mod conversion;
+mod ledgers;
 pub(super) mod policy;
 pub(super) mod secret;
 pub(super) mod status;

@@ -405,6 +405,20 @@ fn show_explained(
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
         print_version_outcomes(answer, out)?;
+        print_intent(answer, out)?;
+    }
+    Ok(())
+}
+
+fn print_intent(answer: &Answer, out: &mut impl Write) -> Result<(), Failure> {
+    for intent in objects(answer.raw("intent").map(|raw| vec![raw.to_owned()]))? {
+        let [attempt, home] = ["attempt", "home"].map(|it| intent.number(it).unwrap_or_default());
+        writeln!(
+            out,
+            "\nlocked by attempt {attempt} of a transaction that partition {home} decides; quorum \
+             reads and writes wait for it"
+        )
+        .map_err(Failure::output)?;
     }
     Ok(())
 }
@@ -615,6 +629,15 @@ mod tests {
              a:2, coordinated by n1, is returned by a plain read: it is\n\
              b:1 is a sibling: it was\n"
         );
+    }
+
+    #[test]
+    fn explain_names_the_transaction_that_has_locked_a_key() {
+        let json = r#"{"replicas":[],"versions":[],"intent":{"home":9,"attempt":2}}"#;
+        let mut out = Vec::new();
+        show_explained(b"k", &answer(json), Format::Table, &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        assert!(text.contains("locked by attempt 2 of a transaction that partition 9"), "{text}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use peerage_core::hash::SLOTS;
 use peerage_core::ordering::OrderBy;
 use serde_json::json;
 
-use super::verify_trees;
+use super::{ledgers, verify_trees};
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::pages;
 use crate::cli::failure::Failure;
@@ -41,7 +41,8 @@ Compares the clocks of the replicas of every partition. Writes in flight get two
 and later writes are ignored. Where the clocks are equal, it reads every key on every replica and
 compares the values. Lists the partitions that differ, when they were last equal, and what each
 replica is missing: events (writes), or keys with --keys or if it has diverged. If all are equal, it
-reads the pages of every collection, and lists the damaged ones.
+reads the pages of every collection, and lists the damaged ones. It also warns of transactions
+across partitions that a forced removal may have left half applied.
 Exit codes: 0 all is well, 1 some replicas differ or did not answer, or a collection is damaged.")]
 pub(crate) struct Verify {
     /// Compare the stored keys instead of the partition clocks
@@ -62,6 +63,7 @@ struct Findings {
     different: Vec<Different>,
     /// The bucket and key of each damaged collection.
     damaged: Vec<(String, Vec<u8>)>,
+    half_applied: Vec<ledgers::Transaction>,
 }
 
 #[derive(Debug)]
@@ -113,6 +115,7 @@ impl Verify {
         progress.finish();
         if !self.keys && !self.clocks {
             findings.compare_contents(&mut client)?;
+            findings.half_applied = ledgers::lost(&mut client)?;
             if findings.verdict().is_ok() && status.number("feature_level") >= Some(PAGES_LEVEL) {
                 findings.damaged = verify_trees::damaged(&mut client)?;
             }
@@ -215,6 +218,9 @@ impl Findings {
                 text::printable_cut(key, usize::MAX)
             );
         }
+        for transaction in &self.half_applied {
+            eprintln!("verify: warning: {transaction} may be half applied");
+        }
         if format == Format::Table {
             let equal = self.partitions - self.different.len() as u64;
             writeln!(out, "{equal} of {} partitions are equal on all replicas", self.partitions)
@@ -278,6 +284,7 @@ impl Findings {
         });
         json!({
             "damaged": damaged.collect::<Vec<_>>(),
+            "half_applied": self.half_applied,
             "equal": self.different.is_empty(),
             "partitions": self.partitions,
             "unit": unit,

@@ -5,6 +5,7 @@
 //! again if a snapshot is lost.
 //!
 //! A partition that a quorum has found empty is copied as of that moment, without a snapshot.
+//! With transactions across partitions, all partitions of all buckets are one range (`cut.rs`).
 //!
 //! A range is read up to 16 times. Its keys wait in a temporary file beside the backup, or for a
 //! pipe in `TMPDIR`. Each bucket in use takes one scan of all records, so the time grows with keys
@@ -22,6 +23,7 @@ use peerage_core::hash::{BucketId, PartitionId, Token};
 use peerage_core::limits::PAGE_KEYS_MAX;
 
 use super::bucket::Bucket;
+use super::cut::Cut;
 use super::output::Output;
 use super::snapshots::{Placement, Snapshots, Stop, with_advice};
 use super::{keys, plan, retry};
@@ -121,7 +123,7 @@ impl<W: Write> Copier<'_, W> {
                 let read = buckets
                     .iter()
                     .try_for_each(|it| self.read(it, &range, &mut snapshots, &mut held));
-                snapshots.close(self.client, first);
+                snapshots.close(self.client);
                 read
             });
             match read {
@@ -143,6 +145,44 @@ impl<W: Write> Copier<'_, W> {
             }
         }
         Ok(())
+    }
+
+    /// Copies buckets as of one cut through all their partitions.
+    pub(super) fn copy_at_cut(&mut self, buckets: &[Bucket]) -> Result<(), Failure> {
+        let placements: Vec<_> = buckets.iter().map(|it| self.placement(it)).collect();
+        let mut reported = 0;
+        for _ in 0..ATTEMPTS_MAX {
+            let pieces = Buffer::new(self.folder.clone());
+            let mut held = Held { pieces, changed: Vec::new(), scanned: 0, reported };
+            let read = Cut::open(self.client, &placements).and_then(|mut cut| {
+                let read = self.read_cut(buckets, &mut cut, &mut held);
+                cut.snapshots.close(self.client);
+                read
+            });
+            match read {
+                Ok(()) => return self.release(buckets, held),
+                Err(Stop::SnapshotLost) => reported = held.reported,
+                Err(Stop::Failed(failure)) => return Err(failure),
+            }
+        }
+        Err(with_advice("the leaders of the partitions keep changing"))
+    }
+
+    fn read_cut(&mut self, buckets: &[Bucket], cut: &mut Cut, held: &mut Held) -> Result<(), Stop> {
+        cut.align(self.client)?;
+        for bucket in buckets {
+            // A scan reads the records of all buckets, so one that was empty at the cut has none.
+            if self.occupied(&bucket.name)?.is_some_and(|it| it.is_empty())
+                && cut.is_unchanged(self.client, &bucket.name)?
+            {
+                held.pieces.push((held.changed.len(), Piece::Scanned), &[])?;
+                held.changed.push(BTreeSet::new());
+            } else {
+                self.read(bucket, &self.placement(bucket).range(), &mut cut.snapshots, held)?;
+            }
+        }
+        // A former leader would report no change.
+        cut.snapshots.check(self.client)
     }
 
     /// Reads the keys that a bucket had in a range when its snapshots were opened.
@@ -168,7 +208,7 @@ impl<W: Write> Copier<'_, W> {
                 (index, Piece::Scanned),
                 &keys::encode(&whole_records(page, &mut large, progress)),
             )?;
-            snapshots.renew(self.client, bucket)?;
+            snapshots.renew(self.client)?;
         }
         snapshots.changes(self.client, bucket, |page, absent| {
             for key in page.records.iter().map(|it| it.key.clone()).chain(absent) {
@@ -181,7 +221,7 @@ impl<W: Write> Copier<'_, W> {
             )
         })?;
         for key in large {
-            snapshots.renew(self.client, bucket)?;
+            snapshots.renew(self.client)?;
             let found = match snapshots.download(self.client, bucket, &key) {
                 Err(Stop::Failed(why)) => self.skip_damaged(bucket.name, &key, why)?,
                 found => found?,

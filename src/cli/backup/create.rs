@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, BufWriter, IsTerminal, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use peerage_client::Call;
-use peerage_core::api::Mode;
+use peerage_core::api::{FUNCTIONS_BUCKET, Mode};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
 use super::output::{Output, cannot_write};
 use super::plan::{self, Status, TIMEOUT_MS};
-use super::retry;
 use super::verify::{Contents, Header};
+use super::{cut, retry};
 use crate::cli::client::{Client, ClientFlags, Level, ReadLevel};
 use crate::cli::data::pages;
 use crate::cli::data::parts::Part;
@@ -26,6 +26,8 @@ use crate::cli::settings::home;
 
 /// The feature level that has snapshots.
 const SNAPSHOT_LEVEL: u32 = 4;
+/// The one that has transactions across partitions.
+const CUT_LEVEL: u32 = 5;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
@@ -62,9 +64,9 @@ impl Create {
         }
         let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
         let Written { contents, damaged } = if is_stdout {
-            self.write(&mut client, io::stdout().lock())?
+            self.write(&mut client, io::stdout().lock())?.ok_or_else(overtaken)?
         } else {
-            replace(&self.path, |file| self.write(&mut client, file))?
+            replace(&self.path, |file| self.write_file(&mut client, file))?
         };
         self.client.output.map_or(Ok(()), |format| contents.show(format))?;
         if damaged == 0 {
@@ -74,25 +76,32 @@ impl Create {
         Err(Failure::Damaged(format!("the backup lacks {left_out}, but has all other keys")))
     }
 
-    fn write(&self, client: &mut Client, out: impl Write) -> Result<Written, Failure> {
+    /// Writes a file, from its start again if the first attempt is overtaken.
+    fn write_file(&self, client: &mut Client, mut file: &File) -> Result<Written, Failure> {
+        if let Some(written) = self.write(client, file)? {
+            return Ok(written);
+        }
+        file.rewind().and_then(|()| file.set_len(0)).map_err(|_is_a_pipe| overtaken())?;
+        self.write(client, file)?.ok_or_else(overtaken)
+    }
+
+    /// `None` if the cluster's first transaction across partitions has overtaken it.
+    fn write(&self, client: &mut Client, out: impl Write) -> Result<Option<Written>, Failure> {
         let status = plan::status(client)?;
         let level = super::level::to_copy(client, "backup", &self.level)?.or(Level::Quorum);
         let has_snapshots = self.has_snapshots(&status, &level);
-        let mut buckets = bucket::listed(client)?;
+        let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
+            Ok(has_snapshots
+                && status.partitions > 1
+                && plan::status(client)?.feature_level >= CUT_LEVEL
+                && cut::is_needed(client, &level)?)
+        };
+        let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
         let single = single_partitions(&buckets);
-        let databases = pages::databases().filter(|name| buckets.iter().all(|it| it.name != *name));
-        buckets.extend(databases.map(|name| Bucket { name, settings: None }).collect::<Vec<_>>());
-        let (mut total, mut existing) = (0, Vec::new());
-        for bucket in buckets {
-            let count = level.apply(Call::read("COUNT")).text("bucket", &bucket.name);
-            let count = retry::read_bucket(client, &count.json("upper_bound", "true"))?;
-            let count = count.and_then(|answer| answer.number("count")).unwrap_or(0);
-            // A scan reads the records of all buckets, so unused databases are not scanned.
-            if count > 0 || bucket.settings.is_some() {
-                total += count;
-                existing.push((bucket, count));
-            }
-        }
+        let mut existing = with_counts(client, buckets, &level)?;
+        // A scan reads the records of all buckets, so unused databases are not scanned.
+        existing.retain(|(bucket, count)| has_cut || *count > 0 || bucket.settings.is_some());
+        let total = existing.iter().map(|it| it.1).sum();
         let header = Header {
             version: String::from(env!("CARGO_PKG_VERSION")),
             cluster: status.cluster,
@@ -103,7 +112,7 @@ impl Create {
         let (partitions, folder) = (status.partitions, self.scratch_folder());
         let mut copier = Copier {
             client,
-            level,
+            level: level.clone(),
             partitions,
             folder,
             output,
@@ -113,15 +122,23 @@ impl Create {
         if has_snapshots && status.mode == Mode::PrimarySecondary {
             copier.copy(&existing.into_iter().map(|it| it.0).collect::<Vec<_>>(), total)?;
         } else {
+            let mut at_cut = Vec::new();
             for (bucket, count) in existing {
                 // No log writes a convergent bucket.
                 if !has_snapshots || bucket.settings.as_ref().is_some_and(|it| it.convergent) {
                     copier.copy_live(&bucket)?;
+                } else if has_cut {
+                    at_cut.push(bucket);
                 } else if count == 0 {
                     copier.output.write(&bucket, Part::ONLY, &[])?;
                 } else {
                     copier.copy(&[bucket], count)?;
                 }
+            }
+            if has_cut {
+                copier.copy_at_cut(&at_cut)?;
+            } else if needs_cut(copier.client)? {
+                return Ok(None);
             }
         }
         // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
@@ -132,7 +149,7 @@ impl Create {
         }
         let contents = copier.output.finish()?;
         eprintln!("backup: {}", progress.finish());
-        Ok(Written { contents, damaged: copier.damaged.len() as u64 })
+        Ok(Some(Written { contents, damaged: copier.damaged.len() as u64 }))
     }
 
     /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
@@ -156,6 +173,31 @@ impl Create {
         let file = target(&self.path).ok().filter(|_| !is_stream);
         file.and_then(|it| it.parent().map(PathBuf::from)).unwrap_or_else(std::env::temp_dir)
     }
+}
+
+fn overtaken() -> Failure {
+    let text = "the cluster ran its first transaction across partitions meanwhile; try again";
+    Failure::Failed(String::from(text))
+}
+
+/// The listed buckets and the Redis databases, each with an upper bound of its keys.
+fn with_counts(
+    client: &mut Client,
+    mut buckets: Vec<Bucket>,
+    level: &ReadLevel,
+) -> Result<Vec<(Bucket, u64)>, Failure> {
+    let implicit = pages::databases().chain([String::from(FUNCTIONS_BUCKET)]);
+    let databases = implicit.filter(|name| buckets.iter().all(|it| it.name != *name));
+    buckets.extend(databases.map(|name| Bucket { name, settings: None }).collect::<Vec<_>>());
+    let mut counted = Vec::new();
+    for bucket in buckets {
+        let count = level.apply(Call::read("COUNT")).text("bucket", &bucket.name);
+        let answer = retry::read_bucket(client, &count.json("upper_bound", "true"))?;
+        if answer.is_some() || bucket.settings.is_some() {
+            counted.push((bucket, answer.and_then(|it| it.number("count")).unwrap_or(0)));
+        }
+    }
+    Ok(counted)
 }
 
 /// The names of the single-partition buckets.

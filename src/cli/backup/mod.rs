@@ -6,6 +6,7 @@
 mod bucket;
 mod copy;
 mod create;
+mod cut;
 mod file;
 #[cfg(test)]
 mod fuzz;

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use peerage_client::Call;
-use peerage_core::api::Mode;
+use peerage_core::api::{FUNCTIONS_BUCKET, Mode};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -183,7 +183,8 @@ impl Plan {
             .is_some_and(|it| it.single_partition || it.convergent || it.evict);
         let level = counts.feature_level.max(if is_newest { 3 } else { 1 + u32::from(is_newer) });
         let allows_mult = bucket.settings.as_ref().is_some_and(|it| it.allow_mult);
-        let level = if allows_mult { level.max(5) } else { level };
+        let has_functions = bucket.name == FUNCTIONS_BUCKET && bucket.settings.is_none();
+        let level = if allows_mult || has_functions { level.max(5) } else { level };
         let why = if counts.longest_bytes > self.value_bytes_max {
             format!(
                 "has a value of {0} bytes; start the nodes with --value-bytes-max {0} or more",

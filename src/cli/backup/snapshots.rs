@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use peerage_client::{Answer, Call};
 use peerage_core::api::PlacedBucket;
@@ -34,9 +35,16 @@ pub(super) struct Placement<'a> {
 }
 
 pub(super) struct Snapshots {
-    /// For each partition, a key that leads to it and the id of its snapshot.
-    open: BTreeMap<u16, (String, String)>,
-    renewed: Instant,
+    /// By partition.
+    open: BTreeMap<u16, Snapshot>,
+    checked: Instant,
+}
+
+/// The id of a snapshot, with a bucket and a key that lead to its partition.
+struct Snapshot {
+    bucket: String,
+    key: String,
+    id: String,
 }
 
 impl From<Failure> for Stop {
@@ -67,9 +75,11 @@ impl Placement<'_> {
         }
         keys
     }
+}
 
-    fn call(self, command: &str, key: &[u8]) -> Call {
-        Call::read(command).bytes(&[("key", key)]).text("bucket", self.name)
+impl Snapshot {
+    fn call(&self, command: &str, bucket: &str) -> Call {
+        call(command, bucket, self.key.as_bytes()).text("snapshot", &self.id)
     }
 }
 
@@ -80,30 +90,58 @@ impl Snapshots {
         bucket: Placement<'_>,
         keys: &[String],
     ) -> Result<Self, Stop> {
-        let renewed = Instant::now();
-        let calls: Vec<_> =
-            keys.iter().map(|key| bucket.call("SNAPSHOT_PARTITION", key.as_bytes())).collect();
-        let entry = |(key, answer): (&String, Answer)| {
-            let id = answer.text("snapshot").unwrap_or_default();
-            (bucket.partition_of(key.as_bytes()), (key.clone(), id))
+        let mut snapshots = Self::none();
+        snapshots.add(client, bucket, keys, None)?;
+        Ok(snapshots)
+    }
+
+    pub(super) fn none() -> Self {
+        Self { open: BTreeMap::new(), checked: Instant::now() }
+    }
+
+    /// Opens further partitions, as parts of a cut if one is named.
+    pub(super) fn add(
+        &mut self,
+        client: &mut Client,
+        bucket: Placement<'_>,
+        keys: &[String],
+        cut: Option<&str>,
+    ) -> Result<(), Stop> {
+        let open = |key: &String| match cut {
+            Some(cut) => call("SNAPSHOT_JOIN", bucket.name, key.as_bytes()).text("snapshot", cut),
+            None => call("SNAPSHOT_PARTITION", bucket.name, key.as_bytes()),
         };
-        Ok(Self { open: keys.iter().zip(send(client, &calls)?).map(entry).collect(), renewed })
+        let calls: Vec<_> = keys.iter().map(open).collect();
+        for (key, answer) in keys.iter().zip(send(client, &calls)?) {
+            let id = answer.text("snapshot").unwrap_or_default();
+            let snapshot = Snapshot { bucket: bucket.name.into(), key: key.clone(), id };
+            self.open.insert(bucket.partition_of(key.as_bytes()), snapshot);
+        }
+        Ok(())
     }
 
     pub(super) fn has(&self, partition: u16) -> bool {
         self.open.contains_key(&partition)
     }
 
-    /// Keeps them from expiring, by asking now and then for changes beyond the last.
-    pub(super) fn renew(&mut self, client: &mut Client, bucket: Placement<'_>) -> Result<(), Stop> {
-        if self.renewed.elapsed().as_millis() > u128::from(SNAPSHOT_IDLE_MS / 8) {
-            self.renewed = Instant::now();
-            let calls = self.calls("SNAPSHOT_CHANGES", bucket).into_iter();
-            send(
-                client,
-                &calls.map(|it| it.number("cursor", u32::MAX.into())).collect::<Vec<_>>(),
-            )?;
-        }
+    pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
+        self.open.values().map(|it| it.id.as_str())
+    }
+
+    /// Keeps them from expiring.
+    pub(super) fn renew(&mut self, client: &mut Client) -> Result<(), Stop> {
+        self.check_every(client, Duration::from_millis(SNAPSHOT_IDLE_MS / 8))
+    }
+
+    pub(super) fn check_every(&mut self, client: &mut Client, time: Duration) -> Result<(), Stop> {
+        if self.checked.elapsed() > time { self.check(client) } else { Ok(()) }
+    }
+
+    /// Fails if one is lost. It asks each for the changes beyond the last.
+    pub(super) fn check(&mut self, client: &mut Client) -> Result<(), Stop> {
+        let calls = self.calls("SNAPSHOT_CHANGES").into_iter();
+        send(client, &calls.map(|it| it.number("cursor", u32::MAX.into())).collect::<Vec<_>>())?;
+        self.checked = Instant::now();
         Ok(())
     }
 
@@ -114,7 +152,9 @@ impl Snapshots {
         bucket: Placement<'_>,
         mut take: impl FnMut(FullPage, Vec<Vec<u8>>) -> Result<(), Failure>,
     ) -> Result<(), Stop> {
-        for calls in self.calls("SNAPSHOT_CHANGES", bucket).chunks(PIPELINE_MAX) {
+        let own = self.open.range(bucket.range());
+        let calls: Vec<_> = own.map(|(_, it)| it.call("SNAPSHOT_CHANGES", bucket.name)).collect();
+        for calls in calls.chunks(PIPELINE_MAX) {
             for (call, mut answer) in calls.iter().zip(send(client, calls)?) {
                 loop {
                     let page = FullPage::of(&answer)?;
@@ -135,8 +175,8 @@ impl Snapshots {
         bucket: Placement<'_>,
         key: &[u8],
     ) -> Result<Option<Download>, Stop> {
-        let (_, id) = self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?;
-        let first = bucket.call("SNAPSHOT_PART", key).text("snapshot", id);
+        let id = &self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?.id;
+        let first = call("SNAPSHOT_PART", bucket.name, key).text("snapshot", id);
         match parts::read_parts(client, key, &first) {
             Ok(Attempt::Complete(found)) => Ok(found),
             Ok(Attempt::Interrupted) => Err(Stop::SnapshotLost),
@@ -146,18 +186,21 @@ impl Snapshots {
     }
 
     /// Closes them, until a request fails. The rest then expire.
-    pub(super) fn close(self, client: &mut Client, bucket: Placement<'_>) {
-        for calls in self.calls("SNAPSHOT_CLOSE", bucket).chunks(PIPELINE_MAX) {
+    pub(super) fn close(self, client: &mut Client) {
+        for calls in self.calls("SNAPSHOT_CLOSE").chunks(PIPELINE_MAX) {
             if client.pipeline(calls).iter().any(Result::is_err) {
                 break;
             }
         }
     }
 
-    fn calls(&self, command: &str, bucket: Placement<'_>) -> Vec<Call> {
-        let open = self.open.values();
-        open.map(|(key, id)| bucket.call(command, key.as_bytes()).text("snapshot", id)).collect()
+    fn calls(&self, command: &str) -> Vec<Call> {
+        self.open.values().map(|it| it.call(command, &it.bucket)).collect()
     }
+}
+
+fn call(command: &str, bucket: &str, key: &[u8]) -> Call {
+    Call::read(command).bytes(&[("key", key)]).text("bucket", bucket)
 }
 
 fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {

@@ -98,7 +98,7 @@ impl DevNode {
 impl Cluster {
     /// Configures a cluster from the arguments without starting it.
     pub(crate) fn new(dev: &Dev) -> Result<Self, Failure> {
-        let Common { config: common, extras, mode } = dev.settings.load()?;
+        let Common { config: common, extras, mode, redis_mode } = dev.settings.load()?;
         let mode = dev.mode.map(ModeWord::mode).or(mode);
         let sites = dev.sites.clone().unwrap_or_default();
         let count = if sites.0.is_empty() { usize::from(dev.nodes) } else { sites.0.len() };
@@ -147,7 +147,7 @@ impl Cluster {
             first_port: dev.port,
             first_http_port: dev.http_port,
             mode,
-            redis_mode: dev.redis_mode,
+            redis_mode: dev.redis_mode.or(redis_mode),
         })
     }
 
@@ -183,6 +183,11 @@ impl Cluster {
         dev_node.node = None;
         dev_node.http_port = Some(http_port);
         let mut extras = Extras { http_port: dev_node.http_port, site, ..common };
+        for port in extras.sentinel_port.iter_mut().chain(&mut extras.redis_cluster_port) {
+            *port = u16::try_from(usize::from(*port) + number - 1).map_err(|_too_high| {
+                Failure::Usage(format!("not enough ports above {port}; set a lower one"))
+            })?;
+        }
         (extras.cluster.replace, extras.cluster.bootstrap_delay_ms) = (dev_node.replaces, 0);
         extras.cluster.mode = mode;
         extras.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);

@@ -10,6 +10,7 @@ use peerage_server::Extras;
 use toml::de::{DeTable, DeValue};
 
 use crate::cli::failure::Failure;
+use crate::cli::serve::RedisMode;
 use crate::cli::serve::settings::{Loaded, parse_file};
 use crate::cli::settings::{home, text_file};
 
@@ -25,7 +26,8 @@ pub(super) struct SettingsFlags {
     /// Settings file for every node, as for `serve`; names, addresses and credentials are ignored
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     config: Option<PathBuf>,
-    /// A setting for every node, such as `notify_keyspace_events=Ex`; may be repeated
+    /// A setting for every node, such as `notify_keyspace_events=Ex`; may be repeated. Ports
+    /// count up from the first node
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
 }
@@ -35,6 +37,7 @@ pub(super) struct Common {
     pub(super) config: Config,
     pub(super) extras: Extras,
     pub(super) mode: Option<Mode>,
+    pub(super) redis_mode: Option<RedisMode>,
 }
 
 impl SettingsFlags {
@@ -43,13 +46,13 @@ impl SettingsFlags {
         values.extend(self.set.iter().cloned());
         values.entry("segment_bytes".into()).or_insert_with(|| SEGMENT_BYTES.to_string());
         let lines: Vec<_> = values.iter().map(|(name, it)| format!("{name} = {it}")).collect();
-        let Loaded { config, mut extras, .. } =
+        let Loaded { config, mut extras, requested, .. } =
             parse_file(Path::new("what --set gives"), &lines.join("\n"))?;
         if let Some(folder) = &mut extras.model_dir {
             *folder = home::expand(folder).map_err(Failure::Usage)?;
         }
         let mode = values.get("mode").and_then(|it| Mode::from_name(it.trim_matches(['"', '\''])));
-        Ok(Common { config, extras, mode })
+        Ok(Common { config, extras, mode, redis_mode: requested.redis_mode })
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct ClientSettings {
     #[arg(long, value_name = "N", hide_env_values = true)]
     #[arg(env = "PEERAGE_CONNECTIONS_PER_ADDRESS_MAX")]
     connections_per_address_max: Option<usize>,
-    /// Timeout for a new connection to start its first request [default: 60s]
+    /// Timeout for a new connection to start its first request; 0 means none [default: 0]
     #[arg(long, value_name = "MS", env = "PEERAGE_FIRST_REQUEST_MS", hide_env_values = true)]
     #[arg(value_parser = units::milliseconds)]
     first_request_ms: Option<u64>,

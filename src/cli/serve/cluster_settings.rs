@@ -54,15 +54,23 @@ pub(crate) struct ClusterSettings {
     /// What a new cluster is to Redis clients; give every node the same [default: cluster]
     #[arg(long, value_name = "MODE", env = "PEERAGE_REDIS_MODE", hide_env_values = true)]
     pub(super) redis_mode: Option<RedisMode>,
+    /// Further port that is only a Sentinel, and carries no messages of applications [default:
+    /// none]
+    #[arg(long, value_name = "PORT", env = "PEERAGE_SENTINEL_PORT", hide_env_values = true)]
+    sentinel_port: Option<NonZeroU16>,
+    /// Further port for Redis libraries in cluster mode, on which scans, counts and keyspace events
+    /// cover only this node's slots; give every node one [default: none]
+    #[arg(long, value_name = "PORT", env = "PEERAGE_REDIS_CLUSTER_PORT", hide_env_values = true)]
+    redis_cluster_port: Option<NonZeroU16>,
 }
 
 /// Values of `--redis-mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum RedisMode {
-    /// Keys spread over all nodes, and those of one transaction need a common {tag}
+    /// Keys spread over all nodes, and a transaction across partitions takes a two-phase commit
     Cluster,
-    /// Each database is one partition, in which commands may combine any keys
+    /// Each database is one partition, which makes its transactions cheaper
     Standalone,
 }
 
@@ -102,8 +110,10 @@ pub(crate) struct Requested {
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 9] = [
+    pub(super) const KEYS: [&str; 11] = [
         "redis_mode",
+        "sentinel_port",
+        "redis_cluster_port",
         "site",
         "advertise_port",
         "advertise_cluster_port",
@@ -128,6 +138,8 @@ impl ClusterSettings {
         };
         set(&mut extras.advertise_port, self.advertise_port);
         set(&mut extras.advertise_cluster_port, self.advertise_cluster_port);
+        set(&mut extras.sentinel_port, self.sentinel_port);
+        set(&mut extras.redis_cluster_port, self.redis_cluster_port);
         let options = &mut extras.cluster;
         set(&mut options.bootstrap_expect, self.bootstrap_expect);
         options.allow_bootstrap = self.allow_bootstrap.unwrap_or(options.allow_bootstrap);

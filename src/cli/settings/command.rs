@@ -81,6 +81,8 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "notify_keyspace_events": extras.keyspace_events.to_string(),
         "slowlog_log_slower_than": extras.slow_log.threshold_us,
         "slowlog_max_len": extras.slow_log.entries_max,
+        "sentinel_port": extras.sentinel_port,
+        "redis_cluster_port": extras.redis_cluster_port,
         "http_port": extras.http_port,
         "http_hosts": extras.http_hosts,
         "tls_cert_file": extras.tls.cert_file.as_deref().map(text).transpose()?,

@@ -73,6 +73,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "slow_disk",
     "stale_context_after_delete",
     "subscriber_moves",
+    "tracked_keys",
     "transactions_through_crashes",
     "ttl_with_a_slow_clock",
     "upgrade_behind_a_partition",

@@ -41,6 +41,9 @@ pub(super) struct SourceFlags {
     /// Add Redis clients that race plain and log writes on the same keys to every run
     #[arg(long)]
     races: bool,
+    /// Add Redis clients that run transactions across partitions to every run
+    #[arg(long)]
+    spanning: bool,
     /// Add Redis clients of a convergent bucket to every masterless run
     #[arg(long)]
     convergent: bool,
@@ -73,6 +76,7 @@ pub(super) struct Source {
     forces_search: bool,
     adds_transactions: bool,
     adds_races: bool,
+    adds_spanning: bool,
     adds_mergers: bool,
     adds_cachers: bool,
     adds_consumers: bool,
@@ -115,6 +119,7 @@ impl SourceFlags {
             ("evict", self.evict),
             ("feed", self.feed),
             ("races", self.races),
+            ("spanning", self.spanning),
             ("sites", self.sites),
         ];
         for (flag, _) in flags.into_iter().filter(|it| it.1) {
@@ -132,6 +137,7 @@ impl SourceFlags {
             forces_search,
             adds_transactions,
             adds_races: self.races,
+            adds_spanning: self.spanning,
             adds_mergers: self.convergent,
             adds_cachers: self.evict,
             adds_consumers: self.feed,
@@ -187,6 +193,9 @@ impl Source {
         }
         if self.adds_races {
             scenario.options.extras_mut().racers = 3;
+        }
+        if self.adds_spanning {
+            scenario.options.extras_mut().spanning = 3;
         }
         scenario.options.raise_level_to_fit();
         if let Some(bug) = self.planted {

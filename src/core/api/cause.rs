@@ -9,6 +9,9 @@
 //! `versions` lists each version that any replica holds, with `dot`, `written_ms`, `leader`,
 //! `held_by`, `fate` and `why`. The fate is `shown` (the winner), `sibling`, or `replaced` (its
 //! holders have missed a later write or delete).
+//!
+//! `intent` is present while a transaction across partitions has locked the key, according to the
+//! nearest replica. It has the `home` partition that decides, the `attempt` and `started_ms`.
 
 use std::collections::BTreeMap;
 

@@ -187,8 +187,8 @@ pub enum Rejection {
     /// The result is not finite.
     #[error("increment would produce NaN or Infinity")]
     NotFinite,
-    /// The keys of one command lie in several partitions. Give them one `{tag}`, or use a
-    /// single-partition bucket.
+    /// The keys of one command lie in several partitions, below feature level 5. Give them one
+    /// `{tag}`, or run `peerage cluster upgrade`.
     #[error(
         "the keys lie in different partitions, so they cannot be handled atomically; give them \
          one {{tag}}; nothing was applied. To use any keys together, keep them in one partition \

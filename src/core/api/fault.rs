@@ -220,11 +220,12 @@ pub enum Fault {
     /// The write may have been applied. If you gave it a request id, retry under that id; otherwise
     /// read the key first.
     #[error(
-        "the write may or may not have been applied ({detail}); {advice} (request id {request_id})",
-        advice = advice(*request_id, detail)
+        "the write may or may not have been applied ({detail}); {advice}{id}",
+        advice = advice(*request_id, detail),
+        id = id_note(*request_id)
     )]
     OutcomeUnknown {
-        /// The id to retry with.
+        /// The id to retry with; zero if the write had none.
         request_id: RequestId,
         /// How far the write got.
         detail: String,
@@ -249,6 +250,11 @@ fn advice(id: RequestId, detail: &str) -> &'static str {
     } else {
         "read the key before writing it again"
     }
+}
+
+/// A write that no second replica could lead gets no id, so there is none to ask about.
+fn id_note(id: RequestId) -> String {
+    if id == RequestId(0) { String::new() } else { format!(" (request id {id})") }
 }
 
 impl Fault {

@@ -5,6 +5,7 @@
 //! have been applied; read the key before writing it again).
 
 pub mod access;
+pub(crate) mod audience;
 mod bucket;
 mod cause;
 pub(crate) mod changes;
@@ -36,11 +37,13 @@ pub use access::session::{IN_SESSION, Session, SessionExt};
 pub use access::{
     Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
 };
+pub use audience::Port;
+pub(crate) use bucket::functions_bucket;
 pub use bucket::merge::Merge;
 pub use bucket::placed::PlacedBucket;
 pub use bucket::{
-    BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, Policy, databases,
-    is_bucket_name,
+    BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, FUNCTIONS_BUCKET, Policy,
+    databases, is_bucket_name,
 };
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;
@@ -57,8 +60,8 @@ pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, prin
 pub(crate) use request::is_default_timeout;
 pub use request::{Request, Variation};
 pub use search::{Search, Searched};
-pub(crate) use snapshot::SnapshotAction;
-pub use snapshot::SnapshotRequest;
+pub use snapshot::{CutQuestion, SnapshotRequest};
+pub(crate) use snapshot::{CutStep, SnapshotAction};
 pub use transaction::{Broadcast, BroadcastExt, Transaction};
 pub use verify::{Compared, Standing, VERIFIED_MAX, Verified};
 

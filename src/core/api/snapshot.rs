@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Download;
-use crate::hash::Key;
+use crate::hash::{BucketId, Key};
 
 /// A request that opens, reads or closes a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,4 +31,30 @@ pub(crate) enum SnapshotAction {
     Close {
         id: u64,
     },
+    /// Opens a snapshot of all buckets, as a part of a cut. It needs feature level 5.
+    Join {
+        cut: u64,
+    },
+}
+
+impl SnapshotRequest {
+    pub(crate) fn feature_level(&self) -> u32 {
+        if matches!(self.action, SnapshotAction::Join { .. }) { 5 } else { 4 }
+    }
+}
+
+/// A question to all snapshots of a cut (`shard/consensus/snapshots/cut.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutQuestion {
+    pub(crate) cut: u64,
+    pub(crate) step: CutStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CutStep {
+    /// With the number of the attempt, which counts from 1.
+    Align(u64),
+    Confirm(u64),
+    /// Whether no key of a bucket has changed since.
+    Unchanged(BucketId),
 }

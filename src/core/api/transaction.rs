@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::scope::AccessScope;
 use super::collection::Kind;
-use super::{PlacedBucket, Read};
+use super::{CutQuestion, PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
@@ -42,6 +42,15 @@ pub struct Transaction {
     /// keys for the current run.
     pub(crate) needs_listing: bool,
     pub(crate) listing: Option<Arc<Listing>>,
+    /// Set once its scripts have asked for numbers of subscribers. It needs feature level 5.
+    pub(crate) receivers: Option<Box<Receivers>>,
+}
+
+/// The subscribers of channels, which the coordinator has counted in so many rounds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Receivers {
+    pub(crate) counts: BTreeMap<Bytes, i64>,
+    pub(crate) rounds: u8,
 }
 
 /// Every key of a single-partition bucket, with its type and its expiry time.
@@ -80,7 +89,7 @@ pub(crate) struct Statement {
     pub(crate) frame: Bytes,
     /// The range of each word in `frame`.
     pub(crate) marks: Vec<Range<usize>>,
-    /// The source of the script that an EVALSHA names, if the coordinator has it.
+    /// The script of an EVALSHA or the library of an FCALL, if the coordinator has it.
     pub(crate) script: Option<Bytes>,
 }
 
@@ -151,10 +160,6 @@ pub enum Notice {
         channel: Bytes,
         message: Bytes,
     },
-    /// Answer: the id of the master for Sentinel clients. It is never sent to another node.
-    NameMaster,
-    /// Announces a new master. It is never sent to another node.
-    SwitchMaster(Bytes),
     /// Answer: the filter of all subscriptions, on which this shard may rely for a while
     /// (`shard/features/redis/leases.rs`). From feature level 5 on.
     LeaseFilter {
@@ -166,6 +171,16 @@ pub enum Notice {
         node: NodeId,
         bits: Vec<u16>,
     },
+    /// Ends the lease on a copy of the functions (`shard/features/redis/functions.rs`). From
+    /// feature level 5 on.
+    RevokeFunctions,
+    /// Answer: the subscriptions that a message would match. From feature level 5 on.
+    CountReceivers(Bytes),
+    /// Answer: the ids of snapshots. It is the only notice of its broadcast. From feature level 5.
+    Cut(CutQuestion),
+    /// Waits until the shard can serve a tracking client. It is the only notice of its broadcast,
+    /// and is never sent to another node.
+    AwaitTracking,
 }
 
 impl Transaction {
@@ -236,17 +251,19 @@ impl Broadcast {
                 channel.len() + message.len()
             }
             Notice::CountSubscribers(bytes)
+            | Notice::CountReceivers(bytes)
             | Notice::LoadScript(bytes)
-            | Notice::SwitchMaster(bytes)
             | Notice::HasScript(bytes) => bytes.len(),
             Notice::ListChannels(pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Notice::Subscribed { bits, .. } => size_of_val(bits.as_slice()),
             Notice::FlushScripts
+            | Notice::RevokeFunctions
             | Notice::LeaseFilter { .. }
             | Notice::CountKeys(_)
             | Notice::CountKeysWithTtl(_)
             | Notice::ListPatterns
-            | Notice::NameMaster
+            | Notice::Cut(_)
+            | Notice::AwaitTracking
             | Notice::Census { .. } => 0,
         };
         self.notices.iter().map(bytes).sum()

@@ -21,6 +21,8 @@
 //! A delete with a context marks no round. Its client has not seen the round's value, which may be
 //! acknowledged already, and a context never removes what its client has not seen.
 
+use serde::{Deserialize, Serialize};
+
 use super::retry::DELETED;
 use super::{Actor, ActorExt, Dot, Entry, Object, VersionVector};
 
@@ -34,7 +36,7 @@ pub(super) const LAST: u64 = FIRST + SERIAL_MASK;
 const PENDING: u64 = 1;
 
 /// Names a round of a consensus log by the first broadcast that shows it to the replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct RoundId(u64);
 
 impl RoundId {
@@ -47,9 +49,21 @@ impl RoundId {
         Self(hash & !SERIAL_MASK | serial & SERIAL_MASK)
     }
 
+    /// The round of an intent that follows this dot in the log of a lone replica, which broadcasts
+    /// nothing.
+    pub(crate) fn after(last: Dot) -> Self {
+        Self::new([u64::MAX, last.actor.0, 0], last.seq)
+    }
+
     /// The marker that deletes the values of this round.
     pub(crate) fn deleting_marker(self) -> Dot {
         Dot { actor: Actor(self.0 & !SERIAL_MASK), seq: FIRST + (self.0 & SERIAL_MASK) }
+    }
+
+    /// Whether a deleting or a pending marker concerns this round.
+    pub(crate) fn is_named_by(self, marker: Dot) -> bool {
+        let own = self.deleting_marker();
+        marker.actor.0 & !PENDING == own.actor.0 && marker.seq >= own.seq
     }
 
     pub(crate) fn pending_marker(self) -> Dot {

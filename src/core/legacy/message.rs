@@ -197,6 +197,7 @@ pub enum RingMessage {
         clock: PartitionClock,
     },
     Survey(Box<crate::shard::SurveyMessage>),
+    Tracking(Box<crate::shard::TrackingMessage>),
 }
 
 impl Message {
@@ -311,6 +312,7 @@ impl From<Own> for Message {
             Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
             Own::Content(message) => Self::Ring(RingMessage::Content(message)),
             Own::Survey(message) => Self::Ring(RingMessage::Survey(message)),
+            Own::Tracking(message) => Self::Ring(RingMessage::Tracking(message)),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
             Own::Used { partition, tokens } => Self::Ring(RingMessage::Used { partition, tokens }),
             Own::Changes(message) => Self::Ring(RingMessage::Changes(message)),
@@ -360,6 +362,7 @@ impl From<RingMessage> for Own {
             RingMessage::Chunks(request) => Self::Chunks(request),
             RingMessage::Content(message) => Self::Content(message),
             RingMessage::Survey(message) => Self::Survey(message),
+            RingMessage::Tracking(message) => Self::Tracking(message),
             RingMessage::Relay(relay) => Self::Relay(relay),
             RingMessage::Used { partition, tokens } => Self::Used { partition, tokens },
             RingMessage::Changes(message) => Self::Changes(message),

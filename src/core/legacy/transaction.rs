@@ -1,5 +1,6 @@
 //! The released encoding of a transaction. It has no field for a scope, which is therefore a last
-//! statement. A leader that does not know that statement aborts.
+//! statement. A leader that does not know that statement aborts. Counts of subscribers follow in
+//! the same way.
 
 use std::borrow::Cow;
 
@@ -13,6 +14,7 @@ use crate::hash::Key;
 
 /// The first word of the statement that carries a scope. No command has this name.
 const SCOPE_WORD: &[u8] = b"(scope)";
+const RECEIVERS_WORD: &[u8] = b"(receivers)";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Transaction")]
@@ -28,7 +30,7 @@ struct Fields<'a> {
     value_bytes_max: u64,
 }
 
-/// The statements of a transaction as they are sent, and as its stored fingerprint covers them.
+/// The statements of a transaction as its stored fingerprint covers them.
 pub(crate) fn statements(transaction: &Transaction) -> Cow<'_, [Statement]> {
     let mut statements = Cow::from(&transaction.statements);
     if let Some(scope) = &transaction.scope {
@@ -40,9 +42,14 @@ pub(crate) fn statements(transaction: &Transaction) -> Cow<'_, [Statement]> {
 
 impl Serialize for Transaction {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut statements = statements(self);
+        if let Some(receivers) = &self.receivers {
+            let encoded = postcard::to_stdvec(receivers).expect("it is encoded into memory");
+            statements.to_mut().push(Statement::new([RECEIVERS_WORD, &encoded].into_iter()));
+        }
         let fields = Fields {
             bucket: self.bucket,
-            statements: statements(self),
+            statements,
             keys: Cow::from(&self.keys),
             watched: Cow::from(&self.watched),
             is_block: self.is_block,
@@ -59,6 +66,8 @@ impl<'de> Deserialize<'de> for Transaction {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = Fields::deserialize(deserializer)?;
         let mut statements = fields.statements.into_owned();
+        let last = statements.pop_if(|it| it.frame.starts_with(RECEIVERS_WORD));
+        let receivers = last.map(|it| postcard::from_bytes(&it.frame[RECEIVERS_WORD.len()..]));
         let last = statements.pop_if(|it| it.frame.starts_with(SCOPE_WORD));
         let scope = last.map(|it| postcard::from_bytes(&it.frame[SCOPE_WORD.len()..]));
         Ok(Self {
@@ -75,6 +84,7 @@ impl<'de> Deserialize<'de> for Transaction {
             wait: None,
             needs_listing: false,
             listing: None,
+            receivers: receivers.transpose().map_err(D::Error::custom)?,
         })
     }
 }

@@ -10,8 +10,8 @@
 //!
 //! * A wait survives a new leader or ring. After a lost wake-up, the client notices the write at
 //!   its next renewal.
-//! * Pops try keys of several partitions in order, one at a time. Such clients are woken in order,
-//!   but may be served in any. `BLMOVE`, `XREADGROUP` and `XREAD BLOCK` reply `CROSSSLOT`.
+//! * Below feature level 5, pops try keys of several partitions one at a time, and clients may be
+//!   served in any order. `BLMOVE`, `XREADGROUP` and `XREAD BLOCK` then reply `CROSSSLOT`.
 //! * A key that changes its type ends the wait with `WRONGTYPE`; after a plain `SET`, at the next
 //!   renewal.
 //! * A graceful stop, a revoked token or too many queued commands end it as a timeout does.
@@ -42,7 +42,7 @@ pub(crate) enum Blocks {
     Stream,
 }
 
-/// One attempt of a blocking command on one partition.
+/// One attempt of a blocking command, on all its keys or on one.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) transaction: Transaction,
@@ -65,15 +65,15 @@ pub(crate) fn wait_of(command: &Command, arguments: Arguments<'_>) -> Option<Wai
     Some(Wait { timeout_ms: timeout_ms?, began: None })
 }
 
-/// The attempts to make, in order. A pop from keys in several partitions has one for each key.
-pub(crate) fn parts(transaction: &Transaction, partitions: u16) -> Result<Vec<Part>, Fault> {
+/// The attempts to make, in order. A pop that `must_split` has one for each key.
+pub(crate) fn parts(transaction: &Transaction, must_split: bool) -> Result<Vec<Part>, Fault> {
     let arguments = Arguments::of(&transaction.statements[0], transaction.bucket);
     let command = commands::find(arguments.at(0)).expect("a blocking command is in the table");
     let indexes: Vec<usize> = command.key_indexes(arguments).collect();
     let keys = indexes.iter().map(|&index| arguments.key(index)).collect::<Result<Vec<_>, _>>()?;
     let is_reader = command.blocks == Some(Blocks::Stream);
     let is_pop = matches!(command.blocks, Some(Blocks::Pop | Blocks::PopMany));
-    if !is_pop || !transaction.spans(partitions) {
+    if !is_pop || !must_split {
         let awaited = if command.blocks == Some(Blocks::Move) { 1 } else { keys.len() };
         let tokens = keys.iter().take(awaited).map(|key| key.token).collect();
         let is_ordered = command.name != "xread";

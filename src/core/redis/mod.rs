@@ -10,7 +10,8 @@
 //! | `transaction` | collecting commands into a transaction |
 //! | `eval/` | running commands on keys in memory |
 //! | `blocking` | what the blocking commands wait for |
-//! | `script/` | running Lua |
+//! | `script/`, `functions/`, `receivers` | running Lua; stored libraries; PUBLISH in a script |
+//! | `rdb/`, `whole` | whole values in the format of Redis, and as JSON |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
 //! | `value`, `pubsub`, `notifications` | results; subscriptions and messages; keyspace events |
 
@@ -18,16 +19,21 @@ mod arguments;
 pub(crate) mod blocking;
 pub(crate) mod commands;
 pub(crate) mod eval;
+pub(crate) mod functions;
 mod glob;
 pub(crate) mod merge;
 pub mod notifications;
 pub(crate) mod numbers;
 pub(crate) mod options;
 pub mod pubsub;
+pub mod rdb;
+pub(crate) mod receivers;
 pub(crate) mod script;
 pub(crate) mod sentinel;
+pub mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod wanted;
+pub(crate) mod whole;
 
 pub use crate::api::value::Evaluated;
 pub(crate) use crate::api::value::{Type, Value};

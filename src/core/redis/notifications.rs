@@ -15,10 +15,11 @@
 //! * An `LTRIM` that removes nothing sends no event. `MSET` sends one event for a repeated key.
 //! * `LMOVE` and its relatives between two keys send the pop before the push.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::api::collection::Kind;
 use crate::hash::Key;
@@ -34,10 +35,10 @@ const ALL_CLASSES: u16 = (1 << 10) - 1;
 pub struct EventFlags(u16);
 
 /// Something that happened to a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyEvent {
     pub(crate) key: Key,
-    pub(crate) name: &'static str,
+    pub(crate) name: Cow<'static, str>,
     /// The letter of its class.
     pub(crate) class: char,
 }
@@ -85,7 +86,7 @@ impl fmt::Display for EventFlags {
 impl KeyEvent {
     /// An event that a key of any type can have, such as `del`.
     pub(crate) fn generic(key: &Key, name: &'static str) -> Self {
-        Self { key: key.clone(), name, class: 'g' }
+        Self { key: key.clone(), name: name.into(), class: 'g' }
     }
 
     /// An event of the class of a type.
@@ -98,11 +99,11 @@ impl KeyEvent {
             Kind::SortedSet => 'z',
             Kind::Stream => 't',
         };
-        Self { key: key.clone(), name, class }
+        Self { key: key.clone(), name: name.into(), class }
     }
 
     pub(crate) fn expired(key: Key) -> Self {
-        Self { key, name: "expired", class: 'x' }
+        Self { key, name: "expired".into(), class: 'x' }
     }
 }
 

@@ -76,7 +76,7 @@ impl Delivery {
         match &self.about {
             Some((bucket, key)) => scope.has_name(*bucket, key),
             None => {
-                self.channel == super::sentinel::SWITCH_MASTER
+                super::sentinel::is_sentinel_channel(&self.channel)
                     || scope.has_channel(shown(&self.channel))
             }
         }

@@ -1,15 +1,14 @@
-//! Collects commands into a [`Transaction`], and decides whether one can run across partitions.
+//! Collects commands into a [`Transaction`], and decides whether one can be written as a batch.
 //!
-//! Across partitions a transaction may only read, or only write unconditionally. The unconditional
-//! writes are `SET` without a condition or `GET`, `SETEX`, `PSETEX`, `MSET`, `DEL`, `UNLINK`, and
-//! `EXPIRE` or `PERSIST` of a key that the transaction has set. A `DEL` counts its keys by a
-//! majority read, and then deletes each through its log. If another node completes the batch after
-//! a crash, that removes only the versions that were counted. A linearizable bucket refuses writes
-//! across partitions.
+//! Below feature level 5, and at levels without a majority, that is how a transaction writes across
+//! partitions. All its writes must be unconditional: `SET` without a condition or `GET`, `SETEX`,
+//! `PSETEX`, `MSET`, `DEL`, `UNLINK`, and `EXPIRE` or `PERSIST` of a key that the transaction has
+//! set. A `DEL` counts its keys by a majority read, and then deletes each through its log. If
+//! another node completes the batch after a crash, that removes only the versions that were
+//! counted. A linearizable bucket has no such batches.
 //!
-//! A transaction that deletes or keeps a TTL across partitions takes no id, nor does a script that
-//! uses keys and declares none, unless its bucket or the cluster has one partition. One that uses
-//! no key at all runs again.
+//! A batch that deletes or keeps a TTL takes no id, nor does a script that uses keys and declares
+//! none, unless its bucket or the cluster has one partition. One that uses no key runs again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +16,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
-use super::eval::keys::sort;
+use super::eval::keys::{moves, sort};
 use super::options::{SetOptions, of_setex};
 use super::{Arguments, aborted, needs_level, needs_upgrade};
 use crate::api::transaction::{Impact, Statement, Transaction};
@@ -69,8 +68,10 @@ impl Builder {
         self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
         self.has_publish |= command.is(Control::Publish);
-        self.has_script |=
-            command.is_script || !command.has_handler() || sort::has_patterns(command, arguments);
+        self.has_script |= command.is_script
+            || !command.has_handler()
+            || sort::has_patterns(command, arguments)
+            || moves::names_database(command, arguments);
         self.impact = self.impact.max(match command.group {
             Group::Write if !command.is(Control::Publish) => Impact::Adds,
             Group::Write | Group::Removal => Impact::Removes,
@@ -127,6 +128,7 @@ impl Builder {
             scope: None,
             wait: None,
             needs_listing: false,
+            receivers: None,
             listing: None,
         }
     }
@@ -164,6 +166,15 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
         }
     };
     transaction.watched.is_empty() && transaction.statements.iter().all(fits)
+}
+
+/// The first key among the arguments of its commands.
+pub(crate) fn first_named_key(transaction: &Transaction) -> Option<Key> {
+    transaction.statements.iter().find_map(|statement| {
+        let arguments = Arguments::of(statement, transaction.bucket);
+        let index = commands::find(arguments.at(0))?.key_indexes(arguments).next()?;
+        arguments.key(index).ok()
+    })
 }
 
 /// The keys that a transaction sets before it has looked at them, sorted.
@@ -214,9 +225,7 @@ pub(crate) fn add_missing_keys(
         )));
     }
     if transaction.keys.len() >= SCRIPT_KEYS_MAX {
-        return Err(aborted(format!(
-            "a script may use at most {SCRIPT_KEYS_MAX} keys; call it several times with fewer"
-        )));
+        return Err(too_many_script_keys());
     }
     // The keys after the first are guesses, so they are no reason to fail.
     missing.retain(|key| partition(key) == own);
@@ -228,6 +237,12 @@ pub(crate) fn add_missing_keys(
     transaction.keys.extend_from_slice(&missing);
     transaction.keys.sort_unstable();
     Ok(missing)
+}
+
+pub(crate) fn too_many_script_keys() -> Fault {
+    aborted(format!(
+        "a script may use at most {SCRIPT_KEYS_MAX} keys; call it several times with fewer"
+    ))
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ mod tests;
 mod view;
 
 pub use crate::seq::Seq;
+pub use calls::context::SpanningCounts;
 pub(crate) use consensus::HeldDecisions;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
@@ -37,12 +38,14 @@ pub(crate) use protocol::consensus::{
 };
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;
+pub use protocol::ledger::Ledger;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::survey::SurveyMessage;
+pub use protocol::tracking::TrackingMessage;
 pub use protocol::{
-    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, Late, Message,
-    Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt, ShardId, Stamp,
-    TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
+    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, ChunkRequest, Counters, HINT_BUCKET, Input, LEDGER_BUCKET,
+    Late, Message, Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt,
+    ShardId, Stamp, TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
 pub use replica::{
     Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, StoredVote, Table,

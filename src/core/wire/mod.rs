@@ -21,7 +21,9 @@
 mod call;
 mod check;
 mod diagnostics;
+mod discovery;
 mod facts;
+mod hold;
 mod json;
 mod status;
 
@@ -47,7 +49,7 @@ pub use status::gauges::{Gauges, GaugesExt, Process};
 pub use status::health::Readiness;
 pub use status::sites::{SiteReport, SiteTraffic};
 
-use crate::api::{Access, AccessExt, Fault, Session, Tokens};
+use crate::api::{Access, AccessExt, Fault, Port, Session, Tokens};
 use crate::cluster::{LayoutExt, View};
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 pub use crate::redis::commands::released as commands;
@@ -56,10 +58,12 @@ use crate::time::Mono;
 use call::Answer;
 pub use call::{Call, detach, reply_bytes};
 pub use diagnostics::SlowLogSettings;
+pub use discovery::{Advertisement, Discovery, SentinelNews, SentinelWatch};
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Admitted, Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Part, Served};
+pub use resp::{ClientAddress, ModeEvent, Stale};
 pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;
@@ -86,6 +90,7 @@ pub struct Connection {
     split: Option<Box<resp::Split>>,
     /// The chances to split that it will pass up.
     split_backoff: u8,
+    hold: hold::Hold,
 }
 
 #[derive(Debug)]
@@ -112,6 +117,7 @@ impl Connection {
             unblocked_at: Mono(0),
             split: None,
             split_backoff: 0,
+            hold: hold::Hold::default(),
         }
     }
 
@@ -137,8 +143,10 @@ impl Connection {
     pub fn use_view(&mut self, view: &View) {
         if let Some(layout) = view.layout.as_ref().filter(|layout| layout.epoch != self.epoch) {
             self.epoch = layout.epoch;
+            self.hold.is_ruled_out = false;
             self.session.is_standalone = layout.is_standalone();
             self.session.single_partition.clone_from(&layout.extension.partitioning.single);
+            self.session.linearizable.clone_from(&layout.extension.linearizable);
         }
     }
 
@@ -169,18 +177,22 @@ impl Connection {
     /// nothing more is read. After a WATCH, the first EVAL of a script, or a CLIENT command on
     /// connections, nothing is read until that call is answered.
     pub fn decode(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
-        let mut call = self.next_call(now, buffer);
+        let is_monitored = self.is_monitored();
+        let mut call = self.next_call(now, buffer, is_monitored);
         if let Some(call) = &mut call {
             call.decoded_at = now;
             call.timeline.work = diagnostics::Work::of(call);
             self.last = Some((call.command, now));
             self.session.note_call();
             self.sample(call, now);
+            if is_monitored {
+                self.show_to_monitors(call, now);
+            }
         }
         call
     }
 
-    fn next_call(&mut self, now: Mono, buffer: &mut BytesMut) -> Option<Call> {
+    fn next_call(&mut self, now: Mono, buffer: &mut BytesMut, is_monitored: bool) -> Option<Call> {
         if let Codec::Undecided { searched } = &mut self.codec {
             let line_bytes_max = if self.session.access.is_authenticated() {
                 INLINE_BYTES_MAX
@@ -202,7 +214,10 @@ impl Connection {
             Codec::Undecided { .. } => None,
             Codec::Json(decoder) => decoder.next(now, buffer, &mut self.session),
             Codec::Resp(_) if self.split.is_some() => None,
-            Codec::Resp(decoder) => decoder.next(now, buffer, &mut self.session),
+            Codec::Resp(decoder) => {
+                decoder.set_monitored(is_monitored);
+                decoder.next(now, buffer, &mut self.session)
+            }
         }
     }
 
@@ -233,13 +248,16 @@ impl Connection {
     /// The subscriptions that answers have confirmed or ended since the last call.
     pub fn take_subscription_changes(&mut self) -> Vec<Change> {
         let Codec::Resp(decoder) = &mut self.codec else { return Vec::new() };
-        decoder.take_subscription_changes()
+        let changes = decoder.take_subscription_changes();
+        // The shards have only the channels of applications.
+        if self.session.audience.port == Some(Port::Sentinel) { Vec::new() } else { changes }
     }
 
     /// Whether one of those changes would be a subscription.
     #[inline]
     pub fn has_new_subscription(&self) -> bool {
         matches!(&self.codec, Codec::Resp(decoder) if decoder.has_new_subscription())
+            && self.session.audience.port != Some(Port::Sentinel)
     }
 
     /// Appends a published message, between two answers. The scope is checked for each, because a
@@ -341,11 +359,13 @@ impl Connection {
         // Before expired values are hidden: WATCH must keep the versions as the leader saw them.
         if let (Codec::Resp(decoder), Answer::Resp(resp)) = (&mut self.codec, &mut answer) {
             decoder.on_answer((resp, consistency), &replies, facts.view.layout.as_deref());
-            if decoder.redirect((resp, slot), &replies, facts, out) {
+            if decoder.redirect((resp, slot), &replies, (facts, self.session.audience.port), out) {
                 answer = Answer::Silence;
             }
         }
         replies.hide_expired(facts.now.unix_ms);
+        let is_muted =
+            self.codec.modes().is_some().then(|| self.before_answer(&answer, &replies, facts));
         if let Some(counters) = &self.counters {
             counters.count_reads(replies.hits_and_misses());
         }
@@ -362,6 +382,9 @@ impl Connection {
             let answered = Answered::of(out.get(start..).unwrap_or_default());
             counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
             self.log_if_slow(excerpt, (decoded_at, &timeline), facts);
+        }
+        if let Some(is_muted) = is_muted {
+            self.after_answer(is_muted, start, out);
         }
     }
 }

@@ -21,13 +21,15 @@
 //! * `PSUBSCRIBE`: the pattern must begin with one of its channel prefixes, as `shop.*.paid` does.
 //! * keyspace notifications: it may subscribe to any, and gets only the events of its keys.
 //! * `BUCKETS`, `/v1/buckets`, `/v1/databases`: list only its buckets.
+//! * `CLIENT TRACKING`: names only its keys, and redirects only to connections with its token.
 //! * `CLIENT LIST`, `KILL`, `UNBLOCK`: reach only connections with its token.
 //! * Redis `INFO`: only the sections server, persistence, memory, replication and cluster.
 //! * newline-JSON `INFO`: only `node_id`, `version`, `value_bytes_max` and `feature_level`.
 //! * connection settings, `CLUSTER`, `RING`, `COMMAND`, `CONFIG GET`, `SCRIPT LOAD` and `EXISTS`:
 //!   as for any token.
 //! * everything else, whatever the role: refused; for example `FLUSHALL`, `SCRIPT FLUSH`,
-//!   `PUBSUB CHANNELS`, `SLOWLOG`, `STATUS`, `VERIFY`, bucket and cluster changes, and `/metrics`.
+//!   `FUNCTION`, `PUBSUB CHANNELS`, `SLOWLOG`, `STATUS`, `VERIFY`, bucket and cluster changes, and
+//!   `/metrics`.
 
 use crate::api::access::scope::{AccessScope, forbidden};
 use crate::api::search::Search;
@@ -126,7 +128,8 @@ fn confine_transaction(transaction: &mut Transaction, scope: &AccessScope) -> Re
 fn check_notice(notice: &Notice, scope: &AccessScope) -> Result<(), Fault> {
     if let Notice::Publish { channel, .. } | Notice::CountSubscribers(channel) = notice {
         scope.check_channel(crate::redis::pubsub::shown(channel))
-    } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_) | Notice::NameMaster) {
+    } else if matches!(notice, Notice::LoadScript(_) | Notice::HasScript(_) | Notice::AwaitTracking)
+    {
         Ok(())
     } else {
         Err(unknown_request())

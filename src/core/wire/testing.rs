@@ -168,7 +168,7 @@ impl World {
 }
 
 impl Node {
-    fn serve(&mut self, call: &mut Call) {
+    pub(super) fn serve(&mut self, call: &mut Call) {
         while !call.is_ready() {
             let (slot, request) = call.next_request().expect("a call that is not ready asks");
             self.requests.push((*request).clone());

@@ -27,6 +27,9 @@ impl Client {
             return Started::default();
         }
         self.codec.use_view(facts.view);
+        if !self.codec.may_serve_directly(facts, &self.incoming) {
+            return Started::default();
+        }
         let buffers = (self.incoming.edit(), self.outgoing.edit());
         let served = self.codec.serve_directly(shard, facts, buffers, may_split);
         self.direct_reads += served.reads;

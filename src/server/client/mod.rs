@@ -9,9 +9,11 @@
 pub(super) mod admission;
 mod buffer;
 mod direct;
+mod discovery;
 pub(super) mod large_writes;
 mod output;
 pub(super) mod per_address;
+pub(super) mod pushes;
 pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;
@@ -114,6 +116,8 @@ enum Stall {
     Inbox,
     /// The shard has enough work in flight; the connection waits for its turn.
     Throttle,
+    /// The next command waits for a passing state of the node or of its bucket.
+    Held,
     /// The node-wide memory for replies is short.
     Memory,
 }
@@ -238,7 +242,7 @@ impl Client {
         }
     }
 
-    /// Records a sweep. Returns whether the client has just been found stuck.
+    /// Records a sweep. Returns whether the client has just been found stuck, or is held.
     pub(crate) fn on_sweep(&mut self) -> bool {
         let before = self.reader;
         if self.has_output() && self.codec.is_authenticated() {
@@ -248,7 +252,7 @@ impl Client {
                 Reader::Stuck | Reader::Overflowed => before,
             };
         }
-        before == Reader::Paused && self.reader == Reader::Stuck
+        before == Reader::Paused && self.reader == Reader::Stuck || self.stall == Some(Stall::Held)
     }
 
     /// Frees the requests that were read ahead, and queues a last error in their place. Returns
@@ -383,9 +387,10 @@ impl Client {
             _ if matches!(self.reader, Reader::Stuck | Reader::Overflowed) => 1,
             // No amount of input helps until the client reads its replies.
             Some(Stall::Unread) => usize::MAX,
-            Some(Stall::Requests | Stall::Inbox | Stall::Throttle | Stall::Memory) | None => {
-                self.codec.awaited_bytes(&self.incoming)
-            }
+            Some(
+                Stall::Requests | Stall::Inbox | Stall::Throttle | Stall::Held | Stall::Memory,
+            )
+            | None => self.codec.awaited_bytes(&self.incoming),
         }
     }
 
@@ -532,8 +537,11 @@ impl Client {
                 break;
             }
             let came_bytes = self.incoming.len();
-            let Some(mut call) = self.codec.decode(now, self.incoming.edit()) else {
+            let is_held = self.codec.holds(facts, &self.incoming);
+            let call = if is_held { None } else { self.codec.decode(now, self.incoming.edit()) };
+            let Some(mut call) = call else {
                 if !decodes_first {
+                    self.stall = is_held.then_some(Stall::Held);
                     break;
                 }
                 has_input = false;
@@ -554,7 +562,7 @@ impl Client {
             return true;
         }
         match self.stall {
-            None | Some(Stall::Requests | Stall::Throttle) => false,
+            None | Some(Stall::Requests | Stall::Throttle | Stall::Held) => false,
             // A connection with a request in flight or unsent output is resumed by that instead.
             Some(Stall::Memory) => {
                 self.memory != Memory::Gone && self.requests.is_empty() && self.outgoing.is_empty()
@@ -670,6 +678,7 @@ impl Client {
             }
             let call = self.pipeline.pop_ready().expect("the oldest call is ready");
             self.codec.encode(call, facts, self.outgoing.edit());
+            self.closing |= self.codec.is_dismissed();
         }
     }
 

@@ -69,6 +69,7 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
         // Publish memory use: disconnects may have been the thread's last activity.
         shell.publish_client_memory();
         shell.review_status();
+        shell.publish_sentinel_news();
         let mut stalled_clients = Vec::new();
         let mut rested = clock.mono();
         for slot in 0..shell.slots() {
@@ -100,7 +101,9 @@ fn check_timeouts(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, ti
     if socket.client.borrow_mut().on_sweep() {
         settle(shell, slot, socket);
     }
-    let activity = socket.client.borrow().activity();
+    let mut activity = socket.client.borrow().activity();
+    // A TLS handshake has as long as a request.
+    activity.is_partial |= socket.is_handshaking();
     let Some(overdue) = socket.watch.borrow_mut().check_timeouts(now, activity, timeouts) else {
         return socket.raise_low_water();
     };

@@ -17,7 +17,9 @@ use peerage_core::api::Reply;
 use peerage_core::limits::PRESSURE_READ_BYTES;
 use peerage_core::time::{Mono, Now};
 use peerage_core::turn::Worker;
-use peerage_core::wire::{self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, GaugesExt};
+use peerage_core::wire::{
+    self, ClientsCall, ClientsFound, ControlAnswer, ControlCall, Discovery, GaugesExt,
+};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -102,11 +104,13 @@ impl Shell {
         };
         let plain = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let addrs = stream.peer_addr().map(plain).ok().zip(stream.local_addr().map(plain).ok());
+        let port = stream.local_addr().map_or(0, |local| local.port());
         let (reader, writer) = stream.into_split();
         let (slot, first_request) = self.slots.borrow_mut().take();
         let tokens = self.shared.security.tokens();
         let mut client = Client::new(self.shared.config.value_bytes_max, tokens, first_request);
         client.set_counters(Arc::clone(&self.requests));
+        client.codec.set_port(Discovery::of(&self.shared.stats.gauges).port_with(port));
         client.set_remote(addrs.map(|(remote, _)| remote));
         let socket = Rc::new(ClientSocket {
             connection,
@@ -277,6 +281,9 @@ impl Shell {
             socket.wakeup.notify_one();
         }
         let mut client = socket.client.borrow_mut();
+        if let Some(events) = client.codec.take_mode_events() {
+            self.on_mode_events(self.address(slot, socket), events);
+        }
         if let Some(query) = client.clients_call().and_then(ClientsCall::take_query) {
             socket.survey_result.set(Some(self.begin_survey(query, socket.connection)));
             socket.wakeup.notify_one();
@@ -442,6 +449,7 @@ async fn serve(shell: Rc<Shell>, slot: u32, socket: Rc<ClientSocket>, mut reader
     shell.count_blocked(&socket, false);
     let next_request = socket.client.borrow().next_request();
     shell.end_subscriptions(slot);
+    shell.end_tracking(slot);
     shell.release_client_memory(&socket);
     shell.end_priority(slot);
     shell.leave_throttle(slot, &socket.client.borrow());
@@ -487,6 +495,10 @@ impl ClientSocket {
         if !self.listed.replace(true) {
             touched.push(slot);
         }
+    }
+
+    pub(super) fn is_handshaking(&self) -> bool {
+        self.transport.as_ref().is_some_and(|transport| transport.borrow().is_handshaking())
     }
 
     /// Raises the socket's low-water mark to the bytes needed for progress.

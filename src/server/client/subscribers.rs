@@ -106,6 +106,7 @@ impl Shell {
     fn deliver_message(&self, worker: &Worker, deliveries: &[Delivery], touched: &mut Vec<u32>) {
         let message = &deliveries[0].message;
         let body = (message.len() >= SHARED_BYTES_MIN).then(|| Body::new(message, &self.kept));
+        let (view, gauges) = (self.view.borrow(), &self.shared.stats.gauges);
         let mut has_memory = true;
         for delivery in deliveries {
             for &subscriber in &delivery.subscribers {
@@ -113,6 +114,9 @@ impl Shell {
                 if !socket.client.borrow().codec.is_authenticated() {
                     // Its token was revoked. It could give another, and not know of the gap.
                     self.disconnect(&socket);
+                    continue;
+                }
+                if socket.client.borrow().codec.hears_elsewhere(delivery, &view, gauges) {
                     continue;
                 }
                 has_memory = !self.is_full(0) || has_memory && self.free_memory(worker);
@@ -160,7 +164,7 @@ impl Shell {
         self.socket(slot).filter(|socket| !socket.broken.get())
     }
 
-    fn disconnect_for_memory(&self, socket: &ClientSocket) {
+    pub(super) fn disconnect_for_memory(&self, socket: &ClientSocket) {
         log!(WARN,
             node = %self.shared.name,
             "disconnected a subscriber, because too many messages were waiting to be read"
@@ -169,7 +173,7 @@ impl Shell {
         self.disconnect(socket);
     }
 
-    fn disconnect(&self, socket: &ClientSocket) {
+    pub(super) fn disconnect(&self, socket: &ClientSocket) {
         socket.client.borrow_mut().close();
         socket.client.borrow_mut().outgoing.abandon();
         self.update_client_memory(socket);
@@ -193,7 +197,7 @@ impl Client {
     }
 
     /// Queues a published message. Returns `false` if the client is too far behind for that.
-    fn on_message(&mut self, delivery: &Delivery, body: Option<&Rc<Body>>) -> bool {
+    pub(super) fn on_message(&mut self, delivery: &Delivery, body: Option<&Rc<Body>>) -> bool {
         let has_room = self.outgoing.len() + delivery.message.len() <= SUBSCRIBER_BYTES_MAX;
         if has_room
             && !self.closing

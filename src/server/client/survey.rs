@@ -60,6 +60,7 @@ impl Shell {
             }
             match survey.query.action {
                 ClientAction::List => ours.lines.push((info.id, info.to_string())),
+                ClientAction::Find => ours.address = Some(self.address(slot, &socket)),
                 ClientAction::Kill => {
                     ours.count += 1;
                     if info.id == survey.caller {
@@ -81,6 +82,7 @@ impl Shell {
         let mut found = survey.found.lock().unwrap_or_else(PoisonError::into_inner);
         found.lines.append(&mut ours.lines);
         found.count += ours.count;
+        found.address = found.address.or(ours.address);
     }
 }
 

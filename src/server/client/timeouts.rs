@@ -3,7 +3,7 @@
 //! There are no per-connection timers. The reaper samples each connection a few times a second and
 //! passes in its activity. Progress extends a timeout, so a large value can arrive over a slow
 //! link, but a trickle of bytes cannot hold a connection open. A connection that is idle between
-//! requests never times out.
+//! requests never times out, nor by default does one that has sent nothing and owes no token.
 
 use peerage_core::config::Config;
 use peerage_core::limits::{PRESSURE_STALL_MS, SLOW_BYTES_PER_MS};
@@ -73,7 +73,11 @@ struct Since {
 impl Timeouts {
     pub(crate) fn of(config: &Config) -> Self {
         Self {
-            first_request: config.first_request_ms,
+            first_request: if config.first_request_ms == 0 {
+                u64::MAX
+            } else {
+                config.first_request_ms
+            },
             auth: config.auth_ms,
             request: config.request_ms,
             unread: config.unread_ms,
@@ -173,6 +177,11 @@ mod tests {
     #[test]
     fn an_idle_connection_stays_open() {
         assert_eq!(overdue_at(|_| QUIET), None);
+        let (defaults, day) = (Timeouts::of(&Config::default()), Mono(0).plus_ms(86_400_000));
+        for (is_authenticated, overdue) in [(true, None), (false, Some(Overdue::Token))] {
+            let unused = Activity { is_authenticated, calls: 0, received_bytes: 0, ..QUIET };
+            assert_eq!(TimeoutState::new(Mono(0)).check_timeouts(day, unused, defaults), overdue);
+        }
     }
 
     #[test]

@@ -86,6 +86,10 @@ impl Transport {
         }
     }
 
+    pub(super) fn is_handshaking(&self) -> bool {
+        matches!(&self.state, State::Encrypted(session) if session.connection.is_handshaking())
+    }
+
     /// Whether ciphertext waits for the socket.
     pub(super) fn wants_write(&self) -> bool {
         matches!(&self.state, State::Encrypted(session) if session.connection.wants_write())

@@ -209,6 +209,7 @@ impl Caller {
     ) -> Result<Exchanged, Problem> {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut call = codec.decode(shared.clock.mono(), &mut command).expect("it is complete");
+        wire::Pipeline::fit_alone(&mut call, &shared.view.borrow());
         let mut exchanged = Exchanged::default();
         while let Some((slot, request)) = call.next_request() {
             let reply = backend.submit(request).await?;

@@ -248,6 +248,18 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     let repairs = sum(|shard| shard.content_repairs.load(Ordering::Relaxed));
     out.counter("peerage_anti_entropy_content_repairs_total", help, repairs);
 
+    let help = "Transactions across partitions that this node coordinated to their end.";
+    let commits = sum(|shard| shard.spanning_commits.load(Ordering::Relaxed));
+    out.counter("peerage_spanning_commits_total", help, commits);
+    let help = "Attempts at those transactions that met a conflict and were repeated.";
+    let conflicts = sum(|shard| shard.spanning_conflicts.load(Ordering::Relaxed));
+    out.counter("peerage_spanning_conflicts_total", help, conflicts);
+    let help = "Transactions across partitions that were refused, with nothing applied.";
+    let aborts = sum(|shard| shard.spanning_aborts.load(Ordering::Relaxed));
+    out.counter("peerage_spanning_aborts_total", help, aborts);
+    let help = "Intents of unfinished transactions across partitions that this node stores.";
+    out.gauge("peerage_open_intents", help, sum(|it| it.open_intents.load(Ordering::Relaxed)));
+
     let help = "Reads that found siblings.";
     out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));
     let help = "Writes that left siblings.";

@@ -16,6 +16,10 @@ pub(crate) struct ShardMetrics {
     pub(super) read_repairs: AtomicU64,
     pub(super) synced: AtomicU64,
     pub(super) content_repairs: AtomicU64,
+    pub(super) open_intents: AtomicU64,
+    pub(super) spanning_commits: AtomicU64,
+    pub(super) spanning_conflicts: AtomicU64,
+    pub(super) spanning_aborts: AtomicU64,
     pub(super) hedges: AtomicU64,
     pub(super) expired: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
@@ -38,6 +42,11 @@ impl ShardMetrics {
         self.read_repairs.store(counters.read_repairs, Ordering::Relaxed);
         self.synced.store(counters.synced, Ordering::Relaxed);
         self.content_repairs.store(worker.shard().content_repairs(), Ordering::Relaxed);
+        self.open_intents.store(worker.shard().open_intents() as u64, Ordering::Relaxed);
+        let spanning = worker.shard().spanning_counts();
+        self.spanning_commits.store(spanning.commits, Ordering::Relaxed);
+        self.spanning_conflicts.store(spanning.conflicts, Ordering::Relaxed);
+        self.spanning_aborts.store(spanning.aborts, Ordering::Relaxed);
         self.hedges.store(counters.hedges, Ordering::Relaxed);
         self.expired.store(counters.expired, Ordering::Relaxed);
     }

@@ -11,13 +11,16 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Clocks whose monotonic time starts now.
+    /// Clocks whose monotonic time starts with the current millisecond. So its last digits are the
+    /// microseconds of the wall clock, which scripts see.
     #[expect(
         clippy::disallowed_methods,
         reason = "the shell reads the clock, here and nowhere else"
     )]
     pub(crate) fn start() -> Self {
-        Self { start: Instant::now() }
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+        let (now, begun) = (Instant::now(), Duration::new(0, unix.subsec_nanos() % 1_000_000));
+        Self { start: now.checked_sub(begun).unwrap_or(now) }
     }
 
     /// The current monotonic and wall-clock time.

@@ -19,8 +19,8 @@ use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::{Message, ShardId};
 use peerage_core::time::Mono;
-use peerage_core::wire::SiteTraffic;
 use peerage_core::wire::peer::{self, Bundler, Frame, Published};
+use peerage_core::wire::{Discovery, SiteTraffic};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Duration, sleep, timeout};
@@ -560,6 +560,10 @@ impl<'a> FramesByThread<'a> {
                 self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
             } else if let Some(locations) = peer::take_locations(received)? {
                 self.on_locations(&locations);
+            } else if let Some(advertisement) = peer::take_advertisement(received)? {
+                Discovery::of(&self.shared.stats.gauges)
+                    .peers
+                    .insert(self.link.node, advertisement);
             } else if let Some(usage) = peer::take_usage(received)? {
                 self.link.usage.on_frame(self.shared, &usage);
             } else if let Some(published) = peer::take_published(received)? {

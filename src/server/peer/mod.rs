@@ -1,5 +1,6 @@
 //! Connections between nodes: handshake, authentication and links.
 
+pub(super) mod advertisements;
 pub(super) mod auth;
 mod delay;
 pub(super) mod handshake;

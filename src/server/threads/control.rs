@@ -43,7 +43,7 @@ use crate::log_target::log;
 use crate::os::notsent_lowat;
 use crate::peer::links::{Link, Peers};
 use crate::peer::pending::PendingPeers;
-use crate::peer::{handshake, locations, publications, seeds};
+use crate::peer::{advertisements, handshake, locations, publications, seeds};
 use crate::shared::{Shared, Stage};
 use crate::tls::{Tls, renewal};
 use crate::{Failure, StartError, health, logging, panic, usage};
@@ -102,7 +102,8 @@ pub(crate) enum ControlMail {
 /// The node's sockets, bound but not listening yet.
 #[derive(Debug)]
 pub(crate) struct Sockets {
-    pub(crate) clients: TcpSocket,
+    /// The client port, and the optional ports for Redis libraries.
+    pub(crate) clients: Vec<(TcpSocket, SocketAddr)>,
     pub(crate) peers: TcpSocket,
 }
 
@@ -174,7 +175,12 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the room report", crate::room::watch(Rc::clone(&control)));
         panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));
-        panic::spawn(shared, "the client listener", accept_clients(Arc::clone(shared), clients));
+        let last_id = Rc::default();
+        for listener in clients {
+            let accepting = accept_clients(Arc::clone(shared), listener, Rc::clone(&last_id));
+            panic::spawn(shared, "a client listener", accepting);
+        }
+        panic::spawn(shared, "the advertisements", advertisements::announce(Arc::clone(shared)));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
         panic::spawn(shared, "the publications", publications::announce(Arc::clone(shared)));
         if let Some(tls) = shared.security.tls.clone() {
@@ -208,12 +214,15 @@ async fn wait_for_epoch_if_alone(shared: &Shared) {
 }
 
 impl Sockets {
-    fn listen(self, shared: &Shared) -> Result<(TcpListener, TcpListener), StartError> {
-        let clients = self.clients.listen(BACKLOG).map_err(|source| StartError::Listen {
-            whom: "clients",
-            addr: shared.client_addr,
-            source,
-        })?;
+    fn listen(self, shared: &Shared) -> Result<(Vec<TcpListener>, TcpListener), StartError> {
+        let clients = self.clients.into_iter().map(|(socket, addr)| {
+            socket.listen(BACKLOG).map_err(|source| StartError::Listen {
+                whom: "clients",
+                addr,
+                source,
+            })
+        });
+        let clients = clients.collect::<Result<_, _>>()?;
         let peers = self.peers.listen(BACKLOG).map_err(|source| StartError::Listen {
             whom: "other nodes",
             addr: shared.cluster_addr,
@@ -331,8 +340,7 @@ async fn warn_each_minute(shared: Arc<Shared>) {
     }
 }
 
-async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
-    let mut connection = 0;
+async fn accept_clients(shared: Arc<Shared>, listener: TcpListener, last_id: Rc<Cell<u64>>) {
     let rejections = Rejections::default();
     let stopping = shared.stage_reached(Stage::Draining);
     let accepting = async {
@@ -356,7 +364,8 @@ async fn accept_clients(shared: Arc<Shared>, listener: TcpListener) {
             });
             match ready {
                 Ok(stream) => {
-                    connection += 1;
+                    let connection = last_id.get() + 1;
+                    last_id.set(connection);
                     shared.stats.metrics.connections.increment();
                     let mailbox = &shared.shards[usize::from(shared.lightest().0)];
                     mailbox.post(Mail::Client { stream, connection, permit }, 0);

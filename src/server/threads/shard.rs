@@ -26,7 +26,7 @@ use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
 use peerage_core::turn::{Turn, Worker};
 use peerage_core::wire::stats::RequestCounters;
-use peerage_core::wire::{self, Facts, GaugesExt, Throttle};
+use peerage_core::wire::{self, Discovery, Facts, GaugesExt, SentinelWatch, Throttle};
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, yield_now};
 
@@ -39,6 +39,7 @@ use super::readers::bytes_of;
 use crate::client::Client;
 use crate::client::admission::Permit;
 use crate::client::large_writes::WaitQueue;
+use crate::client::pushes::{Push, Pushes};
 use crate::client::reaper::sweep;
 use crate::client::slab::Slab;
 use crate::client::socket::{ClientSocket, READ_BYTES, drain};
@@ -84,6 +85,8 @@ pub(crate) enum Mail {
     Client { stream: std::net::TcpStream, connection: u64, permit: Permit },
     /// A client asks about the connections of the node.
     Survey(Arc<Survey>),
+    /// Something for a connection that tracks keys or monitors commands.
+    Push(wire::ClientAddress, Box<Push>),
     /// The clients of these blocked requests do not wait any longer. Any shard may hold them.
     EndWaits(Vec<Ticket>),
     /// A request of an HTTP client.
@@ -110,6 +113,8 @@ pub(crate) struct Shell {
     /// See [`Mail::EndWaits`]. They are passed on after the turn's step, which starts the requests.
     ended_waits: RefCell<BTreeSet<Ticket>>,
     pub(crate) subscriptions: RefCell<NewSubscriptions>,
+    pub(crate) pushes: Pushes,
+    pub(crate) sentinel: RefCell<SentinelWatch>,
     pub(crate) scratch: RefCell<Box<[u8]>>,
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
@@ -164,6 +169,8 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         touched: RefCell::default(),
         ended_waits: RefCell::default(),
         subscriptions: RefCell::default(),
+        pushes: Pushes::default(),
+        sentinel: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Rc::default(),
         kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
@@ -251,7 +258,11 @@ impl Shell {
         let now = shared.clock.now();
         let (dropped, evicted) = (worker.conflicts_dropped(), worker.evicted());
         self.pass_subscriptions(worker);
+        self.pass_interests(worker);
         step(worker, now, taken, turn);
+        if let Some(all) = worker.shard_mut().take_invalidations() {
+            self.invalidate(all, &mut self.touched.borrow_mut());
+        }
         worker.end_waits(&self.ended_waits.take());
         if worker.evicted() > evicted {
             shared.stats.gauges.add_evicted_keys(worker.evicted() - evicted);
@@ -313,7 +324,11 @@ impl Shell {
         let (shared, now) = (&self.shared, self.shared.clock.now());
         let worker = &mut self.shard_state.borrow_mut().worker;
         shared.health.on_alive(self.id, now.mono);
-        shared.health.set_status(self.id, &worker.review(now));
+        let status = worker.review(now);
+        shared.health.set_status(self.id, &status);
+        if status.has_database_0 {
+            Discovery::of(&shared.stats.gauges).own.leader = status.database_0_leader;
+        }
         if worker.deadline().is_some_and(|due| due <= now.mono) {
             shared.shards[usize::from(self.id.0)].ring();
         }
@@ -372,8 +387,11 @@ impl Shell {
                 worker.on_read(id, result);
             }
             Mail::View(view) => {
+                // A client may have been told of a master that no sweep has seen.
+                self.publish_sentinel_news();
                 *self.view.borrow_mut() = Arc::clone(&view);
                 self.inbox.borrow_mut().push_back(Input::View(view));
+                self.resume_held();
             }
             Mail::Clock(check) => worker.set_clock_check(check),
             Mail::ClockRange(range) => worker.report_clocks(range),
@@ -391,6 +409,7 @@ impl Shell {
                 self.accept(stream, connection, permit);
             }
             Mail::Survey(survey) => self.on_survey(&survey),
+            Mail::Push(to, push) => self.on_push(to, *push, &mut self.touched.borrow_mut()),
             Mail::EndWaits(tickets) => self.ended_waits.borrow_mut().extend(tickets),
             Mail::Local(request, sender) => {
                 let now = self.shared.clock.mono();

@@ -2,8 +2,9 @@
 //!
 //! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
 //! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
-//! cachers, chain writers, converters, flooders, the health checks, consumers, transactions,
-//! pipelines, and the checker clients.
+//! cachers, chain writers, converters, flooders, trackers, the health checks, consumers,
+//! transactions, pipelines, and the checker clients. Those of `spanning` come just before the
+//! health checks.
 
 mod contexts;
 mod expiry;
@@ -36,7 +37,11 @@ use super::rehearsal::clients::RedisClients;
 use super::ring_failures::RingProbers;
 use super::scenario::{Action, Operation, Step};
 use super::search::Searcher;
+use super::spanning::SpanningClients;
+use super::spanning::cuts::{self, Cuts};
+use super::spanning::weak_writes::{self, WeakWriters};
 use super::subscribers::PubSub;
+use super::trackers::Trackers;
 use super::transactions::Transactions;
 use super::transactions::backups::{self, Backups};
 use super::transactions::uploads::{self, Uploads};
@@ -73,7 +78,11 @@ pub(super) struct Clients {
     pub(super) chain_writers: ChainWriters,
     pub(super) converters: Converters,
     pub(super) flooders: Flooders,
+    pub(super) spanning: SpanningClients,
+    pub(super) weak_writers: WeakWriters,
+    pub(super) cuts: Cuts,
     health_checks: HealthChecks,
+    trackers: Trackers,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,
@@ -101,7 +110,12 @@ impl Clients {
             after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
         let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
         let flooders = after(&converters, extras.flooders.into());
-        let health_checks = after(&flooders, extras.health_checks.into());
+        let trackers = after(&flooders, (extras.trackers + extras.trackers.min(1)).into());
+        let spanning = after(&trackers, extras.spanning.into());
+        let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
+        let has_cuts = extras.spanning > 0 && !env.has_primary();
+        let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
+        let health_checks = after(&cuts, extras.health_checks.into());
         let consumers = after(&health_checks, extras.consumers.into());
         let transactions = after(&consumers, options.log.transactions.into());
         let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -129,7 +143,11 @@ impl Clients {
             chain_writers: ChainWriters::new(chained, &env.rng),
             converters: Converters::new(converters, &env.rng),
             flooders: Flooders::new(flooders),
+            spanning: SpanningClients::new(spanning, &env.rng),
+            weak_writers: WeakWriters::new(weak),
+            cuts: Cuts::new(cuts),
             health_checks: HealthChecks::new(health_checks),
+            trackers: Trackers::new(trackers),
             consumers: Consumers::new(consumers, &env.rng),
             transactions: Transactions::new(transactions, &env.rng),
             pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
@@ -139,7 +157,7 @@ impl Clients {
 
     /// The families that have clients in this run.
     fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 14] = [
+        let all: [&mut dyn ClientFamily; 18] = [
             &mut self.races,
             &mut self.probers,
             &mut self.ring_probers,
@@ -151,6 +169,10 @@ impl Clients {
             &mut self.chain_writers,
             &mut self.converters,
             &mut self.flooders,
+            &mut self.trackers,
+            &mut self.spanning,
+            &mut self.weak_writers,
+            &mut self.cuts,
             &mut self.health_checks,
             &mut self.consumers,
             &mut self.transactions,

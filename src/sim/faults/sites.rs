@@ -58,6 +58,7 @@ impl World {
         let uses_log = log.conditional > 0
             || log.transactions > 0
             || log.extras.racers > 0
+            || log.extras.spanning > 0
             || log.extras.flooders > 0;
         (1..all.len()).contains(&lost)
             && (2 * lost <= all.len() || !uses_log && truth.ordered.keys.is_empty())

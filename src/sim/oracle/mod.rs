@@ -64,10 +64,15 @@
 //! * CF1, CF2: a consumer that applies the change feed ends equal to a scan of all replicas; the
 //!   feed accepts its own cursors and keeps its limit.
 //! * K1: plain and log writes of a key have one order.
+//! * SP1, SP2: transactions across partitions are strictly serializable, together with plain reads
+//!   and writes at `quorum`; a healthy and fast cluster fails none of them.
+//! * SP3, SP4: such a transaction undoes no write at `one`, and leaves no intent or decision.
+//! * SP5: a backup at a cut has each such transaction whole or not at all.
 //! * U1, U2: a subscriber gets only what was published, at most once; a message reaches as many
 //!   subscribers as `PUBLISH` reports, and in a healthy cluster all.
 //! * U3: a key with a TTL has only the keyspace events `set`, `expire` and `expired`, and in a
 //!   healthy cluster with right clocks each once.
+//! * U4: if a quorum read contradicts what a tracking client has cached, that is soon invalidated.
 //! * W1: recovery finds everything that was durable.
 //! * W2: a log torn at any byte is not reported as corrupt.
 //! * W3: a corrupt value is never returned or replicated.
@@ -125,6 +130,7 @@ pub(super) mod durable_output;
 pub(super) mod health_checks;
 mod hints;
 mod history;
+pub(super) mod intents;
 pub(super) mod ledger;
 pub(super) mod linearizability;
 pub(super) mod liveness;

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use peerage_core::api::Reply;
 use peerage_core::causality::{ActorExt, Dot, NodeId, Object};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::message::{CallId, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage};
+use peerage_core::shard::message::{
+    CallId, Nack, Payload, ReadAnswer, Relay, ReplicaItem, RingMessage,
+};
 use peerage_core::shard::{Message, RelayExt};
 
 use super::Statement;
@@ -75,6 +77,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Tracking(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
@@ -116,7 +119,8 @@ impl PendingCalls {
             }
             Message::Hint { partition, item, .. } => vec![knows(partition, *item)],
             Message::ReplicateAck { call, refusal } => match self.0.remove(&(to, call)) {
-                Some(Question::Replicate(events)) if refusal.is_none() => {
+                // `Done` says that the write is stored under the lock of a transaction.
+                Some(Question::Replicate(events)) if matches!(refusal, None | Some(Nack::Done)) => {
                     vec![Statement::Durable(events)]
                 }
                 Some(Question::Hint(partition, key, dots)) if refusal.is_none() => {
@@ -175,6 +179,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Tracking(_)
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }

@@ -23,7 +23,7 @@ use peerage_core::api::STAGING_BUCKET;
 use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{
-    ACCEPTOR_BUCKET, AcceptedEntry, PAGE_BUCKET, RESULT_BUCKET, Record, UNDO_BUCKET,
+    ACCEPTOR_BUCKET, AcceptedEntry, LEDGER_BUCKET, PAGE_BUCKET, RESULT_BUCKET, Record, UNDO_BUCKET,
 };
 
 use super::oracle::ledger::Event;
@@ -78,6 +78,8 @@ pub(super) struct Ordered {
     pub(super) acknowledged: usize,
     /// The former pages that replicas have kept while they caught up.
     pub(super) undo_records: usize,
+    /// Whether any replica has stored a record of a transaction across partitions.
+    pub(super) has_seen_intents: bool,
 }
 
 impl Ordered {
@@ -143,7 +145,8 @@ impl Ordered {
         if !is_ordered {
             self.observe_decided(history, values, put.0, record);
         }
-        is_ordered || [RESULT_BUCKET, PAGE_BUCKET].contains(&key.bucket)
+        self.has_seen_intents |= key.bucket == LEDGER_BUCKET;
+        is_ordered || [RESULT_BUCKET, PAGE_BUCKET, LEDGER_BUCKET].contains(&key.bucket)
     }
 
     /// Judges the whole history of the ordered keys.

@@ -8,7 +8,7 @@ use super::clients::{CONNECTIONS_MAX, RedisClients};
 use super::summary::span;
 use super::{Rehearsal, admin, losses};
 use crate::clients::io::Connection;
-use crate::oracle::{converged, quorums};
+use crate::oracle::{converged, intents, quorums};
 use crate::world::SimEvent;
 use crate::{ParseError, Place, World, faults, run};
 
@@ -99,6 +99,7 @@ fn check_final_state(world: &mut World, healed_us: u64) {
     run::await_batches_and_hints(world);
     converged::await_rebuilds(world);
     converged::await_convergence(world);
+    intents::await_resolution(world);
     quorums::await_purges(world);
     admin::read_final_values(world);
     run::check_expected_values(world);

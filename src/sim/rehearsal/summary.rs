@@ -5,7 +5,7 @@
 //!
 //! * refused: no node or quorum could serve it, and nothing was applied.
 //! * unknown: it may have been applied.
-//! * error: a healthy cluster rejects it too, as with `CROSSSLOT`. Unsupported commands are also
+//! * error: a healthy cluster rejects it too, as with `WRONGTYPE`. Unsupported commands are also
 //!   named.
 //! * p50, p99, max: the latency of successes.
 //! * outage: from a refused or unknown request until that command is next served in that site and

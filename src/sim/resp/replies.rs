@@ -1,4 +1,4 @@
-//! Reads nested RESP2 replies. No value of these clients contains a line end.
+//! Reads nested RESP replies. No value of these clients contains a line end.
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -19,10 +19,11 @@ pub(crate) fn parse(bytes: &[u8]) -> Vec<Reply> {
 
 fn next<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
     Some(match lines.next()?.split_at_checked(1)? {
-        ("$" | "*", "-1") => Reply::Null,
+        ("$" | "*", "-1") | ("_", _) => Reply::Null,
         ("$", _) => Reply::Text(lines.next()?.to_owned()),
-        ("*", count) => {
-            Reply::Array((0..count.parse().ok()?).map(|_: u32| next(lines)).collect::<Option<_>>()?)
+        (kind @ ("*" | ">" | "%"), count) => {
+            let count = count.parse::<u32>().ok()? * if kind == "%" { 2 } else { 1 };
+            Reply::Array((0..count).map(|_| next(lines)).collect::<Option<_>>()?)
         }
         ("-", line) => Reply::Error(line.to_owned()),
         (_, text) => Reply::Text(text.to_owned()),

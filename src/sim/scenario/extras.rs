@@ -20,6 +20,8 @@ pub struct Extras {
     pub(crate) frugal: bool,
     /// Redis clients that race plain and log writes on the same keys.
     pub racers: u8,
+    /// Redis clients that run transactions across partitions beside plain reads and writes.
+    pub spanning: u8,
     /// Whether an operator makes the racers' databases single partitions.
     pub(crate) single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
@@ -44,6 +46,8 @@ pub struct Extras {
     pub(crate) sync_bytes_per_s: u64,
     /// Redis clients that subscribe to the messages of one more.
     pub(crate) subscribers: u8,
+    /// Redis clients that cache the keys which one more writes.
+    pub(crate) trackers: u8,
     /// Redis clients that all send a long pipeline at once.
     pub(crate) flooders: u8,
     /// The commands of each such pipeline.
@@ -99,8 +103,10 @@ pub impl Options {
             || self.search
             || self.log.transactions > 0
             || self.log.extras.chain_writers > 0
+            || self.log.extras.trackers > 0
             || self.log.extras.ring_probers > 0
             || self.log.extras.flooders > 0
+            || self.log.extras.spanning > 0
             || others != [0; 7]
     }
 

@@ -77,11 +77,13 @@ impl Options {
     }
 
     /// The workloads that need more than level 1: the level, the setting and its value.
-    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 10] {
+    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 12] {
         let extras = &mut self.log.extras;
         [
             (2, "transactions", &mut self.log.transactions),
             (2, "probers", &mut extras.probers),
+            // They need their bucket at once, and then wait for the upgrade.
+            (2, "spanning", &mut extras.spanning),
             (3, "subscribers", &mut extras.subscribers),
             (3, "ring_probers", &mut extras.ring_probers),
             (3, "racers", &mut extras.racers),
@@ -90,6 +92,7 @@ impl Options {
             (3, "consumers", &mut extras.consumers),
             (4, "converters", &mut extras.converters),
             (5, "chain_writers", &mut extras.chain_writers),
+            (5, "trackers", &mut extras.trackers),
         ]
     }
 }

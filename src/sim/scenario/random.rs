@@ -34,6 +34,8 @@ const SITES_STREAM: u64 = 0x0073_6974_6573_2121;
 const CACHE_STREAM: u64 = 0x0063_6163_6865_2121;
 /// The same for the chains of writes.
 const CHAIN_STREAM: u64 = 0x6368_6169_6e73_2121;
+/// The same for client tracking.
+const TRACKING_STREAM: u64 = 0x7472_6163_6b69_6e67;
 /// The same for the bucket that is converted.
 const CONVERSION_STREAM: u64 = 0x636f_6e76_6572_7421;
 /// The same for the consumers of the change feed.
@@ -48,6 +50,8 @@ const HEALTH_STREAM: u64 = 0x6865_616c_7468_2121;
 const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
 /// The same for overload.
 const OVERLOAD_STREAM: u64 = 0x6f76_6572_6c6f_6164;
+/// The same for transactions across partitions.
+const SPANNING_STREAM: u64 = 0x7370_616e_6e69_6e67;
 /// A seed that draws at most this rate is meant to have a log that grows slowly.
 const SLOW_OPS_PER_S: u64 = 15;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -86,6 +90,9 @@ pub impl Scenario {
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CACHE_STREAM).random_ratio(1, 6) {
             options.log.extras.cachers = 3;
         }
+        if Xoshiro256PlusPlus::seed_from_u64(seed ^ TRACKING_STREAM).random_ratio(1, 5) {
+            options.log.extras.trackers = 2;
+        }
         if Xoshiro256PlusPlus::seed_from_u64(seed ^ CHAIN_STREAM).random_ratio(1, 5) {
             options.log.extras.chain_writers = 3;
         }
@@ -108,6 +115,7 @@ pub impl Scenario {
         options.draw_level();
         options.draw_growth();
         options.draw_overload();
+        options.draw_spanning();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -158,6 +166,17 @@ impl Options {
         extras.flooders = rng.random_range(2..=8);
         extras.flood_commands = if is_alone { 800 } else { 300 } / usize::from(extras.flooders);
         extras.flood_interval_us = 7_000_000;
+    }
+
+    /// A quarter of the masterless seeds that are at level 5 during their faults have transactions
+    /// across partitions.
+    fn draw_spanning(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SPANNING_STREAM);
+        let upgrades = self.log.extras.upgrade_every_us > 0;
+        let has_level = self.old_level().is_none_or(|level| level > 1 && upgrades);
+        if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
+            self.log.extras.spanning = 3;
+        }
     }
 
     /// Keeps the workloads, and drops every fault.
@@ -249,6 +268,31 @@ pub impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn transactions_across_partitions_meet_every_family_of_faults() {
+        let seeds = (1..1_000).map(|seed| Scenario::random(seed).options);
+        let seeds: Vec<Options> = seeds.filter(|it| it.log.extras.spanning > 0).collect();
+        let intervals: [fn(&Options) -> u64; 14] = [
+            |it| it.crash_every_us,
+            |it| it.power_every_us,
+            |it| it.partition_every_us,
+            |it| it.pause_every_us,
+            |it| it.clock_every_us,
+            |it| it.link_every_us,
+            |it| it.operator_every_us,
+            |it| it.ring_every_us,
+            |it| it.rot_every_us,
+            |it| it.disk_full_every_us,
+            |it| it.log.extras.sickness_every_us,
+            |it| it.log.extras.site_cut_every_us,
+            |it| it.log.extras.site_change_every_us,
+            |it| it.log.extras.upgrade_every_us,
+        ];
+        for (index, interval_us) in intervals.iter().enumerate() {
+            assert!(seeds.iter().filter(|it| interval_us(it) > 0).count() >= 5, "{index}");
+        }
+    }
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {

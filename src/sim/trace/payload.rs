@@ -333,6 +333,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Confirm(_)
         | Message::Content(_)
         | Message::Survey(_)
+        | Message::Tracking(_)
         | Message::Chunks(_)
         | Message::Release { .. } => {}
     }
@@ -391,6 +392,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Content(_) => ("compare contents", None, false),
         Message::Confirm(_) => ("shared read", None, false),
         Message::Survey(_) => ("survey", None, false),
+        Message::Tracking(_) => ("tracking", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),
         Message::ClockSummary { wants_answer, .. } => ("clock", None, !wants_answer),
     }

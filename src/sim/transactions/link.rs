@@ -11,19 +11,19 @@ const VALUE_BYTES_MAX: usize = 40;
 
 /// A connection with at most one request under way.
 #[derive(Debug)]
-pub(super) struct Link {
-    pub(super) client: usize,
-    pub(super) sent_us: Option<u64>,
-    pub(super) received: Vec<u8>,
+pub(crate) struct Link {
+    pub(crate) client: usize,
+    pub(crate) sent_us: Option<u64>,
+    pub(crate) received: Vec<u8>,
 }
 
 impl Link {
-    pub(super) fn new(client: usize) -> Self {
+    pub(crate) fn new(client: usize) -> Self {
         Self { client, sent_us: None, received: Vec::new() }
     }
 
     /// Sends a request through any node. If that accepts no connection, the next poll says so.
-    pub(super) fn send(&mut self, io: &mut Io<'_>, key: &str, mut request: Value) {
+    pub(crate) fn send(&mut self, io: &mut Io<'_>, key: &str, mut request: Value) {
         let via = io.env.rng_now(Family::Wire, self.client, 2).random_range(0..io.hosts.len());
         (request["bucket"], request["key"]) = (json!("db1"), json!(key));
         io.connections[self.client].value_bytes_max = Some(VALUE_BYTES_MAX);
@@ -34,7 +34,7 @@ impl Link {
     }
 
     /// The reply, once the request has ended; null if there was none.
-    pub(super) fn poll(&mut self, io: &mut Io<'_>) -> Option<Value> {
+    pub(crate) fn poll(&mut self, io: &mut Io<'_>) -> Option<Value> {
         let is_answered = self.received.ends_with(b"\n");
         self.sent_us.take_if(|at_us| is_answered || !io.keeps_waiting(self.client, *at_us))?;
         io.hang_up(self.client);

@@ -5,7 +5,7 @@
 //! Their keys are named like those of the log's oracles, so the causal oracle leaves them alone.
 
 pub(super) mod backups;
-mod link;
+pub(super) mod link;
 mod oracle;
 mod queue;
 pub(super) mod uploads;

@@ -23,7 +23,8 @@ pub(crate) const LOCAL: &[(u32, &str)] = &[
     ),
     (1, "= (SET $key $value|SADD $key a) ; (PFCOUNT $key|PFCOUNT {t}h1 $key)"),
     (1, "= SET {t}h1 $value ; (PFADD {t}h1 a|PFMERGE {t}h2 {t}h1) ; DEL {t}h1"),
-    (4, "= COPY $key $key (REPLACE|REPLACE|DB 16|DB x|DB|FOO|||)"),
+    (4, "= COPY $key $key (REPLACE|REPLACE|DB 1|DB 1 REPLACE|DB 16|DB x|DB|FOO|||)"),
+    (3, "MOVE ($key|$list|$zset) (1|1|1|0|16|x)"),
     (1, "OBJECT (ENCODING|REFCOUNT|IDLETIME|FREQ) {t}absent"),
     (1, "MEMORY USAGE {t}absent (SAMPLES $index|SAMPLES|FOO 1|)"),
 ];

@@ -7,7 +7,7 @@ import redis
 from celery import Celery, chain, chord
 from workers import PATIENCE, URL, WORKER_URLS, Case, record, recorded, wait_for
 
-BACKLOG = int(os.environ.get("BACKLOG", "5000"))
+BACKLOG = int(os.environ["BACKLOG"])
 app = Celery("celery_jobs", broker=URL, backend=URL)
 
 
@@ -36,6 +36,10 @@ def flaky(task, failures):
     if task.request.retries < failures:
         raise task.retry(exc=ValueError("planned"))
     return task.request.retries
+
+
+def enqueue(number):
+    note.delay(number)
 
 
 class Tasks(Case):

@@ -43,6 +43,10 @@ def flaky(name, failures):
     return attempts
 
 
+def enqueue(number):
+    square.send(number)
+
+
 class Actors(Case):
     @classmethod
     def setUpClass(cls):

@@ -5,7 +5,8 @@
 
 A list and a stream in a single-partition database keep a backlog of 400-byte jobs. Another pair,
 with a {tag} in an ordinary database, stays nearly empty, so that its consumers are blocked when a
-fault comes. --tags-only puts all four into the ordinary database.
+fault comes. A fifth queue has no tag, so its jobs move between partitions. --tags-only puts all
+of them into the ordinary database.
 """
 
 import os
@@ -135,6 +136,7 @@ def run(nodes, tags_only):
         StreamQueue(ports, database, f"{tag}-stream", BACKLOG),
         ListQueue(ports, 0, "{idle-list}", 0),
         StreamQueue(ports, 0, "{idle-stream}", 0),
+        ListQueue(ports, 0, "spread-list", BACKLOG // 10),
     ]
     for queue in queues:
         queue.start()

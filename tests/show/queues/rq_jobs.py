@@ -27,6 +27,11 @@ def flaky(name, failures):
     return attempts
 
 
+def enqueue(number):
+    with redis.Redis.from_url(URL) as server:
+        Queue(connection=server).enqueue(square, number)
+
+
 def result(job):
     wait_for(job.description, lambda: job.get_status() in ("finished", "failed"))
     return job.return_value(refresh=True)

@@ -174,7 +174,8 @@ impl ChangeFlags {
             self.client.outside_buckets().client_with_timeout(limits::CHANGE_TIMEOUT_MS)?;
         let dry_run = with_arguments(Call::read(command)).json("dry_run", "true");
         let mut answer = client.call(&dry_run).map_err(nothing_changed)?;
-        let plan = plan::Plan::of(&answer)?;
+        let mut plan = plan::Plan::of(&answer)?;
+        plan.warn_of_transactions(&mut client).map_err(nothing_changed)?;
         let is_for_display = self.client.format() == Format::Table;
         let will_apply = !self.dry_run && !plan.changes_nothing;
         if is_for_display {
@@ -189,7 +190,7 @@ impl ChangeFlags {
             answer = client.call(&with_arguments(Call::write(command)))?;
         }
         let last_line = if !is_for_display {
-            answer.to_json()
+            plan.json_reply(&answer)
         } else if !answer.claim("applied") {
             String::from("Nothing was changed.")
         } else if plan.moves > 0 || !plan.sites.is_empty() {

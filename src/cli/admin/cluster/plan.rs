@@ -6,8 +6,11 @@ use indicatif::HumanBytes;
 use peerage_client::Answer;
 use peerage_core::cluster::ring::SitePlan;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::progress::counted_copies;
+use crate::cli::admin::ledgers;
+use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
@@ -26,6 +29,13 @@ pub(super) struct Plan {
     #[serde(default)]
     pub(super) sites: Vec<SitePlan>,
     warnings: Vec<String>,
+    /// The warnings that come from the ledgers, and so are in no reply.
+    #[serde(skip)]
+    unfinished: Vec<String>,
+    #[serde(default)]
+    partitions_lost: u64,
+    #[serde(default)]
+    partitions_at_risk: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -43,6 +53,25 @@ impl Plan {
     pub(super) fn of(answer: &Answer) -> Result<Self, Failure> {
         let text = answer.raw("plan").map_or("null", |raw| raw.get());
         serde_json::from_str(text).map_err(|error| Failure::unreadable(error.to_string()))
+    }
+
+    /// Names the unfinished transactions across partitions, if the change loses data.
+    pub(super) fn warn_of_transactions(&mut self, client: &mut Client) -> Result<(), Failure> {
+        if self.partitions_lost + self.partitions_at_risk > 0 {
+            let warning = |it| format!("{it} is unfinished, and may be left half applied");
+            self.unfinished.extend(ledgers::open(client)?.into_iter().map(warning));
+        }
+        Ok(())
+    }
+
+    /// A reply as JSON, with the unfinished transactions among the warnings of its plan.
+    pub(super) fn json_reply(&self, answer: &Answer) -> String {
+        let text = answer.to_json();
+        let Ok(mut reply) = serde_json::from_str::<Value>(&text) else { return text };
+        if let Some(Value::Array(warnings)) = reply.pointer_mut("/plan/warnings") {
+            warnings.extend(self.unfinished.iter().cloned().map(Value::String));
+        }
+        reply.to_string()
     }
 
     pub(super) fn show(&self, out: &mut impl Write) -> io::Result<()> {
@@ -80,6 +109,9 @@ impl Plan {
                 writeln!(out, "site {name}: replication factor {before}, afterwards {after}")?;
             }
         }
-        self.warnings.iter().try_for_each(|warning| writeln!(out, "warning: {warning}"))
+        self.warnings
+            .iter()
+            .chain(&self.unfinished)
+            .try_for_each(|warning| writeln!(out, "warning: {warning}"))
     }
 }

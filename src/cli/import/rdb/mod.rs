@@ -8,39 +8,27 @@
 //! import the file of each primary. Slots that a Valkey server was still receiving are left out of
 //! its file, because their owner's file has them.
 
-mod packed;
-mod reader;
-mod skip;
-mod stream;
-mod template;
 #[cfg(test)]
 mod tests;
-mod text;
-mod value;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, Read};
 
 use peerage_core::hash::{self, SLOTS};
 use peerage_core::limits::IMPORTED_COLLECTION_BYTES_MAX;
+use peerage_core::redis::rdb::{FUNCTION, KEY_METADATA, Reader, Templates, corrupt, skip};
+pub(super) use peerage_core::redis::rdb::{Text, Value, lost_field_ttls, lost_of_stream};
 
 use super::databases::{Databases, Key, unix_ms};
 use super::source::{Entry, Source};
 use crate::cli::data::json_lines::Line;
 use crate::cli::output::text::{counted, printable_cut};
-use reader::{Reader, corrupt};
-pub(super) use stream::lost_of_stream;
-use template::Templates;
-pub(super) use text::Text;
-pub(super) use value::{Value, lost_field_ttls};
 
 /// The bytes that begin the records other than keys.
 const TEMPLATE: u8 = 242;
-const KEY_METADATA: u8 = 243;
-/// Valkey's meaning of that byte.
+/// Valkey's meaning of the byte for the metadata of a key.
 const SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;
-const FUNCTION: u8 = 245;
 const MODULE_DATA: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
@@ -176,7 +164,8 @@ impl Rdb {
 
     fn read_key(&mut self, encoding: u8) -> io::Result<()> {
         let key = Key { database: self.database, name: self.reader.string()? };
-        let mut value = Value::read(&mut self.reader, encoding, &self.templates, self.bytes_max)?;
+        let (known, text) = ((&self.templates, unix_ms()), &mut Text::new(self.bytes_max));
+        let mut value = Value::read(&mut self.reader, encoding, known, text)?;
         if std::mem::take(&mut self.has_metadata) {
             value = value.map(Value::without_metadata);
         }
@@ -203,7 +192,7 @@ impl Rdb {
 
     fn read_end(&mut self) -> io::Result<()> {
         if &self.header >= b"REDIS0005" {
-            check_sum(&mut self.reader)?;
+            self.reader.check_sum()?;
         }
         // Reading to the end also checks a gzip stream around the file.
         let mut rest = Vec::new();
@@ -264,11 +253,4 @@ fn check_property(reader: &mut Reader<impl Read>) -> io::Result<()> {
         ));
     }
     Ok(())
-}
-
-/// Reads the checksum of everything before it. Redis writes 0 if checksums are turned off.
-fn check_sum(reader: &mut Reader<impl Read>) -> io::Result<()> {
-    let computed = reader.checksum;
-    let stored = u64::from_le_bytes(reader.array()?);
-    if stored == 0 || stored == computed { Ok(()) } else { Err(corrupt("the checksum is wrong")) }
 }

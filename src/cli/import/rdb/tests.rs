@@ -124,7 +124,7 @@ fn the_records_of_the_oldest_and_the_newest_servers_are_read() {
     assert!(found[0].contains("were moving") && found[1..] == ["a=v"], "{found:?}");
     assert!(check(&file_of(b"\x20\x01h\x05\x01x")).unwrap_err().contains("template"));
     let dump = [&b"\xf3\x01name\0\x1f\x01\x01\x01a\x01x\x0f\0"[..], &[0; 8]].concat();
-    let value = Value::of_dump(&dump[..]).unwrap();
+    let value = Value::of_dump(&dump[..], 0).unwrap();
     assert!(value.bytes == br#"{"a":"x"}"# && value.loss.is_some(), "{value:?}");
 }
 
@@ -139,7 +139,7 @@ fn corrupt_records_without_a_checksum_yield_keys_or_an_error() {
         assert_eq!(found.is_ok(), check(&bytes).is_ok(), "{}", bytes.escape_ascii());
         // Without the header and the key, most samples are replies to DUMP.
         if let Some([encoding, _, _, value @ ..]) = bytes.get(9..) {
-            drop(Value::of_dump([*encoding].chain(value)));
+            drop(Value::of_dump([*encoding].chain(value), 0));
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use crate::api::audience::Audience;
 use crate::api::{Access, Consistency, Level, PlacedBucket, WriteContext};
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
@@ -31,8 +32,11 @@ pub struct Session {
     waiting: Waiting,
     /// The single-partition buckets of the newest layout that the connection has seen.
     pub(crate) single_partition: BTreeSet<BucketId>,
+    /// Its buckets with the policy `linearizable`.
+    pub(crate) linearizable: BTreeSet<BucketId>,
     /// Whether that layout's Redis mode is `standalone`.
     pub(crate) is_standalone: bool,
+    pub(crate) audience: Audience,
 }
 
 /// The contexts of recent plain reads, oldest first.
@@ -76,6 +80,11 @@ impl Session {
     /// Records that a call was accepted from the client.
     pub fn note_call(&mut self) {
         self.waiting.taken += 1;
+    }
+
+    /// The numbers of the calls that are not answered yet.
+    pub(crate) fn pending_calls(&self) -> std::ops::Range<u64> {
+        self.waiting.answered..self.waiting.taken
     }
 
     /// Records that the oldest pending call was answered.
@@ -148,6 +157,7 @@ impl Session {
             waiting,
             single_partition,
             is_standalone: self.is_standalone,
+            audience: self.audience,
             ..Self::new(access)
         };
     }

@@ -103,6 +103,14 @@ pub fn databases() -> &'static [BucketId; DATABASES] {
     &IDS
 }
 
+/// The bucket that holds the libraries of Redis functions. It too exists without being created.
+pub const FUNCTIONS_BUCKET: &str = "redis.functions";
+
+pub(crate) fn functions_bucket() -> BucketId {
+    static ID: LazyLock<BucketId> = LazyLock::new(|| BucketId::named(FUNCTIONS_BUCKET));
+    *ID
+}
+
 impl Concurrent {
     /// The name that clients use.
     pub fn name(self) -> &'static str {
@@ -126,9 +134,9 @@ impl Buckets {
         all.map(|bucket| (bucket.name.clone(), bucket)).collect_map()
     }
 
-    /// Whether the bucket can be used: it was created, or it is one of the numbered databases.
+    /// Whether the bucket can be used: it was created, or it need not be.
     pub(crate) fn exists(&self, bucket: BucketId) -> bool {
-        self.has(bucket) || databases().contains(&bucket)
+        self.has(bucket) || databases().contains(&bucket) || bucket == functions_bucket()
     }
 
     /// Whether the bucket is `default` or was created.

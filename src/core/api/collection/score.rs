@@ -23,6 +23,10 @@ impl Score {
         Self::new(str::from_utf8(text).ok()?.parse().ok()?)
     }
 
+    pub(crate) fn from_le_bytes(bytes: [u8; 8]) -> Option<Self> {
+        Self::new(f64::from_le_bytes(bytes))
+    }
+
     pub(crate) fn number(self) -> f64 {
         self.0
     }

@@ -56,6 +56,9 @@ pub enum Variation {
     WithoutValues,
     /// [`Op::Count`] and [`Op::Verify`] only list the partitions that may hold something.
     Occupied,
+    /// [`Op::Count`] takes only the partitions whose first reachable replica is this node, unless
+    /// the cluster has a primary.
+    OwnSlots,
 }
 
 impl Request {

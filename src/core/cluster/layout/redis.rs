@@ -1,8 +1,9 @@
 //! The part of a layout that says how the cluster presents itself to Redis clients.
 
 use crate::api::redis_settings::RedisSettings;
-use crate::api::{BucketChange, Fault, databases};
+use crate::api::{BucketChange, Fault, PlacedBucket, Rejection, databases};
 use crate::cluster::{Layout, LayoutExt};
+use crate::hash::BucketId;
 use crate::limits::DATABASES;
 
 impl Layout {
@@ -17,6 +18,20 @@ impl Layout {
         // A request may have been decoded before the node had a layout.
         self.extension.partitioning.changed.extend(databases());
         self.extension.redis.is_standalone = Some(true);
+    }
+
+    /// The placement of the database that MOVE or COPY writes to, and its limit on values.
+    pub(crate) fn destination(&self, bucket: BucketId) -> Result<(PlacedBucket, u64), Fault> {
+        if self.is_convergent(bucket) {
+            let reason = String::from("the destination is a convergent database");
+            return Err(Rejection::Aborted { reason }.into());
+        }
+        if self.extension.partitioning.closed.contains(&bucket) {
+            let detail = String::from("the destination's policy is changing; nothing was applied");
+            return Err(Fault::Unavailable { needed: 1, answered: 0, detail });
+        }
+        let max = self.buckets.policy(bucket).and_then(|it| it.value_bytes_max);
+        Ok((self.placed(bucket), max.map_or(u64::MAX, u64::from)))
     }
 
     /// Returns whether anything changed.

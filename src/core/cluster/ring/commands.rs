@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::state::{Departure, Stage};
+use super::state::{Departure, Stage, meets_every_majority};
 use super::{
     CODE_BAD_REPLICAS, CODE_CANNOT_CANCEL, CODE_CHANGE_RUNNING, CODE_LAST_COPY, CODE_MEMBER_ALIVE,
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
@@ -157,6 +157,7 @@ impl RingView<'_> {
         let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
         if is_dead {
             check_copies(next, node, |it| self.cx.is_up(it))?;
+            self.check_rebuilds(next, node)?;
             plan.summary = format!("rebuild the data of {name} from the others, then remove it");
             plan.warnings.push(format!(
                 "{name} cannot be reached and counts as dead: writes that only it acknowledged, \
@@ -165,6 +166,34 @@ impl RingView<'_> {
         }
         next.queue_departure(node, Departure { is_dead, successor: None }, self.cx.now.unix_ms);
         Ok(plan)
+    }
+
+    /// Refuses to give up a dead member that may have the last copy of a quorum write, because
+    /// another replica has lost its own.
+    fn check_rebuilds(&self, layout: &Layout, dead: NodeId) -> Result<(), Refusal> {
+        let mut waiting: BTreeSet<NodeId> = BTreeSet::new();
+        for id in layout.partition_ids() {
+            for group in layout.majority_groups(layout.replica_set(id), true) {
+                let (rebuilding, whole): (Vec<NodeId>, Vec<NodeId>) = group
+                    .iter()
+                    .copied()
+                    .filter(|&node| node != dead && !layout.is_given_up(node))
+                    .partition(|&node| self.report_of(node).is_some_and(|it| it.is_rebuilding(id)));
+                if group.contains(&dead) && whole.len() < meets_every_majority(group.len()) {
+                    waiting.extend(rebuilding);
+                }
+            }
+        }
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let name = &layout.roles[&dead].name;
+        let text = format!(
+            "{name} may have the last copy of acknowledged writes that {} lost; bring it back \
+             until they are rebuilt, or accept the loss with `peerage cluster force-remove {name}`",
+            layout.names(&waiting)
+        );
+        Err(Refusal::new(CODE_LAST_COPY, text))
     }
 
     fn cancel(&self, next: &mut Layout) -> Result<Plan, Refusal> {

@@ -79,7 +79,7 @@
 //! A node counts as dead if the member that takes the command cannot reach it. It loses its vote at
 //! once, and no stage waits for it. If a joint change needs data on it, that change is abandoned
 //! and begins again without it. The removal is refused if some partition would be left with too few
-//! replicas to meet every majority.
+//! replicas to meet every majority. A replica that is known to be rebuilding does not count.
 //!
 //! `force-remove` takes nodes out of every replica set in one link, and queues a change that fills
 //! the sets up again. Without a majority of the voters, every surviving member must agree, because

@@ -249,6 +249,22 @@ fn the_only_copy_is_not_given_up_without_force() {
 }
 
 #[test]
+fn a_dead_node_is_not_removed_while_a_rebuild_needs_it() {
+    let mut world = bootstrapped(3);
+    let layout = world.layout(0).unwrap();
+    let (epoch, rebuilding) = (layout.ring_epoch(), layout.partition_ids().take(1).collect());
+    let damaged = ShardReport { epoch, rebuilding, ..ShardReport::default() };
+    world.update(1, |cluster| cluster.on_shard_report(damaged));
+    world.kill(2);
+    world.run_ms(3_000);
+    assert_eq!(refused(&mut world, 0, Command::Remove(name("n2"))), ring::CODE_LAST_COPY);
+    let forced = plan(&mut world, 0, &Command::ForceRemove(vec![name("n2")])).unwrap();
+    assert_eq!(forced.partitions_at_risk, 1);
+    report(&mut world, [1]);
+    run(&mut world, 0, Command::Remove(name("n2"))).unwrap();
+}
+
+#[test]
 fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() {
     let mut world = bootstrapped(4);
     let newcomer = join(&mut world, 4, true);

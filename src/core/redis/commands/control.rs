@@ -34,6 +34,7 @@ pub(crate) enum Control {
     KvSearch,
     KvSession,
     KvVerify,
+    Monitor,
     Multi,
     /// A command of cluster-aware clients that has nothing to do here.
     NoRedirect,
@@ -119,9 +120,12 @@ pub(super) const SERVER: &[Command] = &[
         .says("[ASYNC|SYNC]", "deletes the keys of the selected database or bucket"),
     control("function", -2, Group::Node, Control::Function)
         .with(subcommands::FUNCTION)
-        .says("SUBCOMMAND [argument ...]", "reports that there are no functions"),
+        .says("SUBCOMMAND [argument ...]", "manages the stored libraries of functions"),
     control("info", -1, Group::Node, Control::Info)
         .says("[section ...]", "returns information about this node and its cluster"),
+    control("monitor", 1, Group::Node, Control::Monitor)
+        .role(Some(Role::Admin))
+        .says("", "streams the commands that this node receives, without credentials"),
     control("role", 1, Group::Node, Control::Role)
         .says("", "returns whether this node is a master or a replica"),
     control("sentinel", -2, Group::Node, Control::Sentinel)

@@ -11,9 +11,8 @@
 //! in Redis. `INFO` and `HELLO` report `peerage_version`, and `redis_version:7.2.4` for clients
 //! that detect features by it.
 //!
-//! A write that depends on the old value needs a majority of the key's replicas, and its keys must
-//! share a partition. Reads may span partitions. The commands that begin with `KV.` are Peerage's
-//! own.
+//! A write that depends on the old value needs a majority of each key's replicas. The commands that
+//! begin with `KV.` are Peerage's own.
 
 mod control;
 mod refused;
@@ -57,7 +56,7 @@ pub(crate) struct Command {
     pub(crate) role: Option<Role>,
     /// The feature level from which every leader knows its handler.
     pub(crate) feature_level: u32,
-    /// Whether it runs a script, which may use any key of its partition.
+    /// Whether it runs a script, which may use any key.
     pub(crate) is_script: bool,
     /// Whether it reads only the existence, the type and the expiry of its keys.
     pub(crate) ignores_values: bool,

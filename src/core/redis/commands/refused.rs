@@ -16,11 +16,10 @@ const ACL: &str = "users and their permissions are in the tokens file (`peerage 
 const ADMIN: &str = "it comes in a later version; use INFO";
 const SEARCH: &str = "use KV.SEARCH, which finds values by their words or meaning";
 const OWN: &str = "it comes in a later version; use RING over newline-JSON on this port";
-const FUNCTIONS: &str = "there are no functions; use EVAL";
-const DATABASES: &str = "databases are separate buckets, and keys do not move between them";
+const DATABASES: &str = "databases are separate buckets, which keep their names; use MOVE";
 
 const REPLICATION: &str = "replication is automatic: each key is stored on its own replica set";
-const DUMPS: &str = "use `peerage export` and `peerage import` to move data";
+const DUMPS: &str = "use DUMP and RESTORE, or `peerage export` and `peerage import`";
 const PERSISTENCE: &str = "every acknowledged write is already in the log";
 const PROCESS: &str = "the process is controlled by signals and flags, not by clients";
 const MODULES: &str = "it belongs to a Redis module that has no equivalent here";
@@ -35,11 +34,10 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
     (Never(PROCESS), &["debug", "module", "shutdown"]),
-    (Never(DUMPS), &["dump", "migrate", "restore"]),
+    (Never(DUMPS), &["migrate"]),
     (Never(REPLICATION), &[
         "failover", "psync", "replconf", "replicaof", "restore-asking", "slaveof", "sync",
     ]),
-    (Never(FUNCTIONS), &["fcall", "fcall_ro"]),
     (Later(SEARCH), &[
         "ft._list", "ft.aggregate", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter",
         "ft.config", "ft.create", "ft.cursor", "ft.dictadd", "ft.dictdel", "ft.dictdump",
@@ -54,8 +52,8 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     ]),
     (Later(OWN), &["kv.ring"]),
     (Later(NEWER), &["delex", "delifeq", "hgetdel", "msetex", "xackdel", "xdelex"]),
-    (Later(ADMIN), &["latency", "lolwut", "monitor"]),
-    (Never(DATABASES), &["move", "swapdb"]),
+    (Later(ADMIN), &["latency", "lolwut"]),
+    (Never(DATABASES), &["swapdb"]),
     (Never(HYPERLOGLOG), &["pfdebug", "pfselftest"]),
 ];
 

@@ -14,8 +14,9 @@ const fn sub(
 const HELP: Subcommand = sub("help", 2, "", "prints this help");
 
 pub(super) const CLIENT: &[Subcommand] = &[
+    sub("caching", 3, "YES|NO", "chooses whether the keys of the next command are tracked"),
     sub("getname", 2, "", "returns the connection's name"),
-    sub("getredir", 2, "", "returns -1: tracking is not supported"),
+    sub("getredir", 2, "", "returns the id of the connection that gets the invalidations"),
     HELP,
     sub("id", 2, "", "returns the connection's id"),
     sub("info", 2, "", "returns information about this connection"),
@@ -28,10 +29,16 @@ pub(super) const CLIENT: &[Subcommand] = &[
     sub("list", -2, "[TYPE type|ID id ...]", "lists the connections of this node"),
     sub("no-evict", 3, "ON|OFF", "accepted for compatibility; clients are never evicted"),
     sub("no-touch", 3, "ON|OFF", "accepted for compatibility; every read delays an eviction"),
-    sub("reply", 3, "ON", "every command gets a reply"),
+    sub("reply", 3, "ON|OFF|SKIP", "turns replies on or off, or skips the next one"),
     sub("setinfo", 4, "LIB-NAME|LIB-VER value", "records the client library's name or version"),
     sub("setname", 3, "name", "sets the connection's name"),
-    sub("tracking", 3, "OFF", "tracking is not supported"),
+    sub(
+        "tracking",
+        -3,
+        "ON|OFF [REDIRECT id] [PREFIX prefix] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+        "reports changes of the keys that this connection reads, or that have a prefix",
+    ),
+    sub("trackinginfo", 2, "", "returns the connection's tracking options"),
     sub("unblock", -3, "id [TIMEOUT|ERROR]", "ends the wait of a blocked connection of this node"),
 ];
 
@@ -78,9 +85,15 @@ pub(super) const CONFIG: &[Subcommand] = &[
 ];
 
 pub(super) const FUNCTION: &[Subcommand] = &[
-    sub("flush", -2, "[ASYNC|SYNC]", "returns OK: there are no functions"),
+    sub("delete", 3, "library", "deletes a library"),
+    sub("dump", 2, "", "returns all libraries in the format of Redis"),
+    sub("flush", -2, "[ASYNC|SYNC]", "deletes all libraries"),
     HELP,
-    sub("list", -2, "[option ...]", "returns an empty list"),
+    sub("kill", 2, "", "returns NOTBUSY: a function ends at its instruction limit"),
+    sub("list", -2, "[LIBRARYNAME pattern] [WITHCODE]", "describes the libraries"),
+    sub("load", -3, "[REPLACE] code", "stores a library for the whole cluster; returns its name"),
+    sub("restore", -3, "payload [FLUSH|APPEND|REPLACE]", "loads what FUNCTION DUMP returned"),
+    sub("stats", 2, "", "counts the libraries and their functions"),
 ];
 
 pub(in crate::redis) const MEMORY: &[Subcommand] = &[

@@ -24,6 +24,7 @@ const FAMILIES: &[(&str, &[Command])] = &[
     ("geo", sorted_sets::geo::COMMANDS),
     ("generic", keys::sort::COMMANDS),
     ("generic", keys::COMMANDS),
+    ("generic", keys::dumps::COMMANDS),
     ("generic", inspection::COMMANDS),
     ("generic", control::KEYSPACE),
     ("scripting", script::COMMANDS),

@@ -19,7 +19,7 @@ pub(in crate::redis) fn echo(_: &mut Keyspace<'_>, arguments: Arguments<'_>) -> 
 }
 
 pub(in crate::redis) fn time(keyspace: &mut Keyspace<'_>, _: Arguments<'_>) -> Outcome {
-    let parts = [keyspace.unix_ms() / 1_000, keyspace.unix_ms() % 1_000 * 1_000];
+    let parts = [keyspace.time_us() / 1_000_000, keyspace.time_us() % 1_000_000];
     Ok(Value::Array(parts.map(|part| Value::Bulk(decimal(part))).into()))
 }
 

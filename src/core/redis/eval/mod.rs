@@ -9,6 +9,8 @@ pub(super) mod bits;
 mod collections;
 mod cursor;
 #[cfg(test)]
+mod dump_tests;
+#[cfg(test)]
 mod fuzz;
 pub(super) mod hashes;
 pub(super) mod hyperloglog;
@@ -31,8 +33,9 @@ pub(crate) mod upload;
 
 use bytes::Bytes;
 
-use super::commands::{self, Command};
-use super::{Arguments, Refusal, Value, aborted, blocking, needs_upgrade, run_too_long};
+use super::commands::{self, Command, Control};
+use super::receivers::Audience;
+use super::{Arguments, Refusal, Value, aborted, blocking, functions, needs_upgrade, run_too_long};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
@@ -83,6 +86,9 @@ impl From<Fault> for Stop {
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
     keyspace.listed.listing.clone_from(&transaction.listing);
     keyspace.scope = transaction.scope.as_deref().cloned();
+    if let Some(known) = &transaction.receivers {
+        keyspace.audience = Some(Box::new(Audience::new(known)));
+    }
     let result = if transaction.has_script && transaction.is_run() {
         let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));
         result.unwrap_or_else(|| Err(run_too_long()))
@@ -105,7 +111,10 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
         }
         Some(stop) => Err(stop),
         None if keyspace.listed.is_missed => Err(Stop::Unlisted),
-        None => Ok(result?),
+        None => {
+            keyspace.audience.as_deref().map_or(Ok(()), Audience::check)?;
+            Ok(result?)
+        }
     }
 }
 
@@ -135,6 +144,7 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
+        keyspace.statement = results.len();
         keyspace.cached_script.clone_from(&statement.script);
         let mut result =
             run_command(keyspace, command, arguments).map_err(|it| with_advice(it, command))?;
@@ -162,7 +172,12 @@ pub(super) fn run_command(
     command: &Command,
     arguments: Arguments<'_>,
 ) -> Result<Value, Fault> {
-    let handler = command.script_handler().ok_or_else(|| unknown(arguments))?;
+    let handler: Handler = match command.script_handler() {
+        Some(handler) => handler,
+        // Its row has none, because it cannot share a transaction with other commands.
+        None if command.is(Control::Function) => functions::run,
+        None => return Err(unknown(arguments)),
+    };
     if command.feature_level > keyspace.feature_level() {
         return Err(needs_upgrade(command));
     }

@@ -51,7 +51,7 @@ pub(super) fn scan(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, kind: 
             if kind == Kind::SortedSet {
                 let score = sorted_set::score(&value);
                 meter.spend(double::printing_steps(score.number()) as u64)?;
-                value = double::print_scanned_score(score).into();
+                value = double::print_score(score).into();
             }
             items.push(Value::Bulk(name));
             items.extend(options.has_values.then_some(Value::Bulk(value)));

@@ -52,7 +52,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key member [member ...]", "like SISMEMBER, for several members"),
     write("smove", 4, move_member)
         .keys(1, 2, 1)
-        .says("source destination member", "moves a member to a set of the same partition"),
+        .says("source destination member", "moves a member to another set"),
     removal("spop", -2, pop).says("key [count]", "removes random members and returns them"),
     read("srandmember", -2, random_members).says("key [count]", "returns random members"),
     removal("srem", -3, |keyspace, it| remove(keyspace, it, Set))

@@ -52,7 +52,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key value [key value ...]", "writes keys, all or nothing"),
     write("msetnx", -3, msetnx)
         .keys(1, -1, 2)
-        .says("key value [key value ...]", "writes keys of one partition if none of them exists"),
+        .says("key value [key value ...]", "writes keys if none of them exists"),
     write("psetex", 4, setex)
         .shortcut(Shortcut::Setex)
         .says("key milliseconds value", "like SETEX, in milliseconds"),

@@ -63,7 +63,7 @@ fn bits_that_are_already_set_and_counting_write_nothing() {
 }
 
 #[test]
-fn a_copy_to_another_database_ends_the_whole_transaction() {
+fn a_copy_to_a_database_out_of_reach_ends_the_whole_transaction() {
     assert_eq!(outcome("COPY old new DB 0").unwrap().0, [Value::Integer(1)]);
     assert!(matches!(outcome("SET a 1 | COPY old new DB 1"), Err(Fault::NotSupported { .. })));
 }

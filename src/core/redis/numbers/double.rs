@@ -16,8 +16,8 @@ use crate::redis::{Refusal, error};
 const EXPONENT_MIN: i64 = -1_074;
 /// Bits of the significand.
 const PRECISION: i64 = 53;
-/// The significant digits with which Redis 7.0 prints a score.
-const SCORE_DIGITS: usize = 17;
+/// Redis prints every digit of an integer up to this one.
+const EXACT_INTEGER_MAX: f64 = (1_u64 << 62) as f64;
 
 /// Parses a score or a weight.
 pub(crate) fn parse_score(text: &[u8]) -> Option<Score> {
@@ -40,8 +40,23 @@ pub(crate) fn parsing_steps(text: &[u8]) -> u64 {
     8 + text.len() as u64
 }
 
+/// The fewest digits that parse back as the score, with an exponent where Redis 7.2 has one.
 pub(crate) fn print_score(score: Score) -> String {
-    print(score.number(), SCORE_DIGITS)
+    let number = score.number();
+    if number.abs() <= EXACT_INTEGER_MAX && (number as i64 as f64).to_bits() == number.to_bits() {
+        return itoa::Buffer::new().format(number as i64).to_owned();
+    }
+    if number.is_infinite() || (0.001..10_000.0).contains(&number.abs()) {
+        return number.to_string();
+    }
+    let shortest = format!("{number:e}");
+    let (digits, exponent) = split_exponent(&shortest);
+    let last_place = exponent + 1 - digits.bytes().filter(u8::is_ascii_digit).count() as i32;
+    if (-6..=7).contains(&last_place) {
+        number.to_string()
+    } else {
+        format!("{digits}e{exponent:+}")
+    }
 }
 
 /// Appends what [`print_score`] returns.
@@ -52,13 +67,6 @@ pub(crate) fn put_score(out: &mut Vec<u8>, score: Score) {
     } else {
         out.extend_from_slice(print_score(score).as_bytes());
     }
-}
-
-/// A score in the reply of ZSCAN, where Redis prints integers up to 2^62 without an exponent.
-pub(crate) fn print_scanned_score(score: Score) -> String {
-    let number = score.number();
-    let is_integer = number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64;
-    if is_integer { (number as i64).to_string() } else { print_score(score) }
 }
 
 /// C's `%g` with this many significant digits, which are at least 14.
@@ -187,6 +195,17 @@ mod tests {
                 bits,
                 "{text}"
             );
+        }
+    }
+
+    /// The texts are replies of Redis 7.2.11.
+    #[test]
+    fn scores_are_printed_as_in_redis_7_2() {
+        let texts = "19.99 -0 inf -inf 100000000000000000 4611686018427387904 5e+18 1e+21 0.000001 \
+            9223372036854776000 123456789012345670000000 1.2345678901234568e+24 1e-7 1.2345e-4 \
+            0.0012345678 1234.12345678 12345.123456 1.23451234567e+4 -1.5e-300 5e-324";
+        for text in texts.split(' ') {
+            assert_eq!(print_score(parse_score(text.as_bytes()).unwrap()), text);
         }
     }
 

@@ -6,9 +6,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use super::guard::{Checked, Guard};
-use super::vm::{Engine, Image, Machine, Object};
-use super::{cost, sandbox};
+use super::guard::{Checked, Failure, Guard};
+use super::vm::{Engine, Error, Image, Machine, Object};
+use super::{cost, function, sandbox};
 use crate::redis::eval::Meter;
 
 /// The size at which a thread's cache is emptied, in bytes.
@@ -69,11 +69,18 @@ pub(super) fn with_script<T>(
 }
 
 fn compile<'a>(machine: &'a Machine, meter: &Meter, source: &[u8]) -> Checked<Object<'a>> {
+    // EVAL refuses the first line of a library, so no source is cached as both.
+    let is_library = function::library_name(source).is_ok();
     // The first line may hold flags. Its end stays, so that the other lines keep their numbers.
     let shebang = source.iter().take_while(|&&byte| byte != b'\n' && source.starts_with(b"#!"));
     let source = &source[shebang.count()..];
     cost::source::spend(meter, source)?;
-    Ok(machine.compile(c"@user_script", source)?)
+    match machine.compile(if is_library { c"@user_function" } else { c"@user_script" }, source) {
+        Err(Error::Syntax(text)) if is_library => {
+            Err(Failure::reply(&format!("Error compiling function: {text}")))
+        }
+        compiled => Ok(compiled?),
+    }
 }
 
 impl Cache {
@@ -102,7 +109,7 @@ mod tests {
     /// The error of a script, the steps for loading it, and the memory of its state.
     fn observe(source: &str) -> (String, u64, usize) {
         let observed = with_script(&Meter::default(), source.as_bytes(), |guard, script| {
-            let error = guard.machine.call(script, Object::Nil).err().unwrap();
+            let error = guard.machine.call(script, &[]).err().unwrap();
             Ok((format!("{error:?}"), guard.meter.steps(), guard.machine.used_memory()))
         });
         observed.unwrap()

@@ -66,7 +66,7 @@ pub(super) fn to_lua<'a>(
         Value::Null | Value::NullArray if is_three => Ok(Object::Nil),
         Value::Null | Value::NullArray | Value::Blocked(..) => Ok(Object::Boolean(false)),
         Value::Integer(number) => Ok(Object::integer(*number)),
-        // The message is sent only after the commit.
+        // The script discards this result.
         Value::Receivers(_) => Ok(Object::integer(0)),
         Value::Bulk(bytes) => guard.string(bytes),
         Value::Simple(text) => guard.record("ok", guard.string(text)?),

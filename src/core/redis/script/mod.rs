@@ -1,4 +1,4 @@
-//! EVAL and its variants: Lua 5.1 scripts on the keys of one partition.
+//! EVAL and its variants: Lua 5.1 scripts.
 //!
 //! Each call starts from a saved Lua state, so nothing passes to the next one. A script has no
 //! files, network, clock or randomness of the host. Its work is counted in instructions, not in
@@ -8,6 +8,7 @@
 //! | where | what |
 //! | --- | --- |
 //! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
+//! | `function` | the same for a library of functions |
 //! | `compiler` | compiling, and the cache of compiled scripts |
 //! | `guard`, `cost/` | its limits; the price of each instruction and library call |
 //! | `vm/` | the interpreter, and the view into it that the prices are computed from |
@@ -36,7 +37,10 @@
 //! * A key of another partition, an unsupported command or a limit aborts the script and its
 //!   transaction, even in `pcall`. Nothing is applied.
 //! * `KEYS`, `SCAN`, `DBSIZE` and `RANDOMKEY` need a primary or a single-partition database.
-//! * `PUBLISH` returns 0, and is sent after the commit.
+//! * `PUBLISH` is sent after the commit. A script that uses its result runs again once all nodes
+//!   have counted their subscribers. The result is 0 below feature level 5, and for a channel whose
+//!   name differs in every run.
+//! * `TIME` stands still within a script, and the next script on its keys sees another microsecond.
 //!
 //! Where Redis passes a number that does not fit to C, as in `string.rep('x', 2^32)` or
 //! `string.find(s, p, 0/0)`, Peerage raises `number out of range`. `math.random` has another
@@ -59,6 +63,7 @@
 mod compiler;
 mod convert;
 mod cost;
+pub(crate) mod function;
 mod guard;
 mod library;
 mod numbers;
@@ -82,12 +87,13 @@ const TYPES_FEATURE_LEVEL: u32 = 3;
 
 /// The error for an EVALSHA of a script that is not cached. Clients then send the source.
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+pub(crate) const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
+const NOT_READ_ONLY: &str = "Can not execute a script with write flag using *_ro command.";
 
 pub(super) const COMMANDS: &[Command] = &[
-    write("eval", -3, call).script().says(
-        "script numkeys [key ...] [argument ...]",
-        "runs a Lua script on keys of one partition",
-    ),
+    write("eval", -3, call)
+        .script()
+        .says("script numkeys [key ...] [argument ...]", "runs a Lua script atomically"),
     read("eval_ro", -3, call)
         .script()
         .says("script numkeys [key ...] [argument ...]", "like EVAL, for a script that only reads"),
@@ -97,6 +103,14 @@ pub(super) const COMMANDS: &[Command] = &[
     read("evalsha_ro", -3, call).script().says(
         "sha1 numkeys [key ...] [argument ...]",
         "like EVALSHA, for a script that only reads",
+    ),
+    write("fcall", -3, function::call)
+        .script()
+        .since(5)
+        .says("function numkeys [key ...] [argument ...]", "runs a function of a stored library"),
+    read("fcall_ro", -3, function::call).script().since(5).says(
+        "function numkeys [key ...] [argument ...]",
+        "like FCALL, for a function with the flag no-writes",
     ),
 ];
 
@@ -123,11 +137,7 @@ pub(crate) fn check(source: &[u8]) -> Result<(), Refusal> {
 
 fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, Refusal> {
     let cached = keyspace.cached_script.take();
-    let keys = usize::try_from(arguments.integer(2)?).ok();
-    let keys = keys.ok_or_else(|| error("Number of keys can't be negative"))?;
-    if keys > arguments.len() - 3 {
-        return Err(error("Number of keys can't be greater than number of args"));
-    }
+    let keys = key_count(arguments, arguments.integer(2)?)?;
     let source = if has_source(arguments) {
         arguments.at(1)
     } else {
@@ -138,7 +148,7 @@ fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, 
     let declared = shebang::may_write(source)?;
     let is_read_only = arguments.is(0, "eval_ro") || arguments.is(0, "evalsha_ro");
     if is_read_only && declared == Some(true) {
-        return Err(error("Can not execute a script with write flag using *_ro command."));
+        return Err(error(NOT_READ_ONLY));
     }
     let (bucket, may_write) = (arguments.bucket, declared.unwrap_or(!is_read_only));
     let mut result = Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)?;
@@ -146,4 +156,14 @@ fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, 
         result.remove_types();
     }
     Ok(result)
+}
+
+/// Checks the number of keys that a call declares.
+fn key_count(arguments: Arguments<'_>, declared: i64) -> Result<usize, Refusal> {
+    let keys = usize::try_from(declared).ok();
+    let keys = keys.ok_or_else(|| error("Number of keys can't be negative"))?;
+    if keys > arguments.len() - 3 {
+        return Err(error("Number of keys can't be greater than number of args"));
+    }
+    Ok(keys)
 }

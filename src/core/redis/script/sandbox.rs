@@ -24,7 +24,7 @@ use crate::redis::eval::{Keyspace, Meter};
 use crate::redis::{Refusal, Value, error};
 
 /// The steps for restoring a Lua state.
-const START_STEPS: u64 = 10_000;
+pub(super) const START_STEPS: u64 = 10_000;
 
 /// A script with its inputs.
 pub(super) struct Script<'a> {
@@ -59,18 +59,28 @@ impl Script<'_> {
             let words = guard.array(words.iter().map(|word| guard.string(word)))?;
             machine.set_field(machine.globals(), name, words);
         }
-        let mut host = Host::new(keyspace, self);
-        let dispatch = &mut |index| library::dispatch(guard, (&mut host, &mut *keyspace), index);
-        let outcome = guard.watch((machine.field(machine.registry(), "pcall"), script), dispatch);
-        guard.finish()?;
-        let [is_ok, result] = outcome?;
-        if is_ok.is_true() {
-            return convert::from_lua(guard, host.protocol, result);
-        }
-        let (text, line) = (convert::error(guard, result)?, guard.line.get());
-        let digest = sha1_hex(self.source);
+        let mut host = Host::new(keyspace, self.bucket, self.may_write);
+        let text = match protected_call(guard, (&mut host, keyspace), &[script])? {
+            Ok(result) => return convert::from_lua(guard, host.protocol, result),
+            Err(text) => text,
+        };
+        let (digest, line) = (sha1_hex(self.source), guard.line.get());
         Ok(Value::Error(format!("{text} script: {digest}, on @user_script:{line}.")))
     }
+}
+
+/// Calls the first object with the others. The inner error is the line for what it has raised.
+pub(super) fn protected_call<'a>(
+    guard: &Guard<'a>,
+    (host, keyspace): (&mut Host, &mut Keyspace<'_>),
+    call: &[Object<'a>],
+) -> Checked<Result<Object<'a>, String>> {
+    let machine = guard.machine;
+    let dispatch = &mut |index| library::dispatch(guard, (&mut *host, &mut *keyspace), index);
+    let outcome = guard.watch((machine.field(machine.registry(), "pcall"), call), dispatch);
+    guard.finish()?;
+    let [is_ok, result] = outcome?;
+    Ok(if is_ok.is_true() { Ok(result) } else { Err(convert::error(guard, result)?) })
 }
 
 /// Makes the globals what a script may see.
@@ -79,10 +89,10 @@ pub(super) fn furnish(machine: &Machine) {
     machine.set_field(machine.registry(), "pcall", machine.field(machine.globals(), "pcall"));
     library::install(machine);
     let prelude = machine.compile(c"=sandbox", include_bytes!("prelude.lua"));
-    prelude.and_then(|it| machine.call(it, Object::Nil)).expect("the prelude runs");
+    prelude.and_then(|it| machine.call(it, &[])).expect("the prelude runs");
 }
 
-fn refusal(failure: Failure) -> Refusal {
+pub(super) fn refusal(failure: Failure) -> Refusal {
     match failure {
         Failure::Abort(fault) => Refusal::Fault(*fault),
         Failure::Reply(line) => Refusal::Text(convert::line(line.as_bytes())),

@@ -10,13 +10,17 @@ const IGNORED_FLAGS: [&str; 4] =
 /// The line is read before the script pays for anything.
 const LINE_BYTES_MAX: usize = 1024;
 
+pub(super) fn first_line(source: &[u8]) -> Option<String> {
+    let end = source.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\n')?;
+    Some(line(&source[..end]))
+}
+
 /// Whether a script declares that it may write; `None` if it has no such line.
 pub(super) fn may_write(source: &[u8]) -> Result<Option<bool>, Refusal> {
     if !source.starts_with(b"#!") {
         return Ok(None);
     }
-    let end = source.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\n');
-    let first = line(&source[..end.ok_or_else(|| error("Invalid script shebang"))?]);
+    let first = first_line(source).ok_or_else(|| error("Invalid script shebang"))?;
     let mut words = first.split_ascii_whitespace();
     if let Some(engine) = words.next().filter(|&engine| engine != "#!lua") {
         return Err(error(&format!("Unexpected engine in script shebang: {engine}")));

@@ -13,6 +13,7 @@ use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::health::NodeHealth;
+use super::held::HeldRequests;
 use super::latency::Latency;
 use super::loader::Loader;
 use super::log_requests::LogRequest;
@@ -81,6 +82,7 @@ shared_state! {
     operations: Operations,
     submitted: VecDeque<LogRequest>,
     queues: WaitQueues,
+    held: HeldRequests,
     loader: Loader,
     loopback: Loopback,
     latency: Latency,
@@ -89,6 +91,7 @@ shared_state! {
     repairs: RepairSchedule,
     turn_budget: TurnBudget,
     counters: Counters,
+    spanning: SpanningCounts,
     /// Client requests for keys that this node does not replicate, since the count was last taken.
     non_replica_requests: u64,
 }
@@ -265,6 +268,16 @@ impl Context<'_> {
         // timestamp that this node has seen.
         RequestId::of_node(self.clocks.hybrid.tick(self.now).unix_ms(), self.random.random())
     }
+}
+
+/// What became of the transactions across partitions that a shard has coordinated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpanningCounts {
+    pub commits: u64,
+    /// The attempts that were given up for another one.
+    pub conflicts: u64,
+    /// The transactions that were refused.
+    pub aborts: u64,
 }
 
 /// The steps that transactions have run for in the current turn. Once there were enough, the next

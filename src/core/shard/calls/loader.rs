@@ -38,6 +38,7 @@ pub(crate) enum Reader {
     HintHandoff,
     RingPurge,
     SearchTexts,
+    Locks,
     Consensus,
 }
 

@@ -12,6 +12,7 @@ use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::redis::needs_level;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
+use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
 use crate::shard::replica::identity;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, is_ordered_change};
@@ -124,6 +125,18 @@ pub(crate) fn submit_blocking(
     Ok(())
 }
 
+/// Sends a step of a transaction across partitions to the log of one of them.
+pub(crate) fn submit_step(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    (partition, left_ms): (PartitionId, u32),
+    step: Step,
+    copies: Copies,
+) {
+    let job = Job { copies, ..Job::internal(Task::Step(Box::new(step)), 0) };
+    submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen: None });
+}
+
 /// Answers OUTCOME for a write that may have gone through the log. `plain` is what the replicas
 /// know about a plain write of that id.
 pub(crate) fn ask_for_outcome(
@@ -165,10 +178,11 @@ pub(crate) fn build_job(
     {
         return Err(needs_level(String::from("a collection in parts"), 3));
     }
-    if matches!(&request.op, Op::Conditional(it) if matches!(**it, Command::Snapshot(_)))
-        && !cx.view.has_level_4()
+    if let Op::Conditional(command) = &request.op
+        && let Command::Snapshot(snapshot) = &**command
+        && snapshot.feature_level() > layout.feature_level
     {
-        return Err(needs_level(String::from("a snapshot"), 4));
+        return Err(needs_level(String::from("a snapshot"), snapshot.feature_level()));
     }
     let assigns_ids = layout.has_level_3();
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));

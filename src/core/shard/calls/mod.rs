@@ -3,6 +3,7 @@
 pub(crate) mod collector;
 pub(crate) mod context;
 pub(crate) mod health;
+pub(crate) mod held;
 pub(crate) mod latency;
 pub(crate) mod loader;
 pub(crate) mod log_requests;
@@ -12,6 +13,7 @@ pub(crate) mod order;
 mod pace;
 pub(crate) mod parked;
 mod patience;
+mod pause;
 mod timestamps;
 
 pub(crate) use collector::{Call, CallState, Collector, Remedy};

@@ -84,7 +84,9 @@ impl Patience<'_> {
             Self::LogLeader(job) if job.task.has_script() || job.task.is_bulk() => {
                 LOG_LEADER_OF_SCRIPT_MS
             }
-            Self::LogLeader(job) if job.has_node_id() => LOG_LEADER_WITHOUT_ID_MS,
+            Self::LogLeader(job) if job.has_node_id() || job.task.step().is_some() => {
+                LOG_LEADER_WITHOUT_ID_MS
+            }
             Self::LogLeader(_) => LOG_LEADER_MS,
             Self::Page(node) => REPLICA_TIMEOUT_MS + round_trips.allowance_ms(node),
             Self::Near => REPLICA_TIMEOUT_MS,

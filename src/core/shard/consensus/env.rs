@@ -12,8 +12,8 @@ use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
-use crate::shard::protocol::{PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
-use crate::shard::replica::partition::open_rounds::OpenRounds;
+use crate::shard::protocol::ledger::Ledger;
+use crate::shard::protocol::{LEDGER_BUCKET, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::undo::has_head;
 use crate::shard::replica::{Duty, Partition, Record, Records, is_in_index};
 use crate::shard::replication::serve::Local;
@@ -75,11 +75,11 @@ impl Env<'_, '_> {
     }
 
     /// Where this replica notes the rounds that it hears of, if they have names.
-    pub(super) fn open_rounds(&mut self) -> Option<&mut OpenRounds> {
+    pub(super) fn open_rounds(&mut self) -> Option<&mut Partition> {
         if !self.names_rounds() {
             return None;
         }
-        self.cx.partitions.owned_mut(self.partition).map(|owned| &mut owned.open_rounds)
+        self.cx.partitions.owned_mut(self.partition)
     }
 
     /// The first and the last token of the partition.
@@ -189,6 +189,11 @@ impl Env<'_, '_> {
             && entry.items.iter().any(|item| item.key.bucket == PAGE_BUCKET);
         if is_part {
             found.retain(|(item, _)| !self.needs_no_read(item));
+        }
+        if found.iter().any(|(item, _)| item.key.bucket == LEDGER_BUCKET) {
+            // Keys stay locked until their values are stored.
+            found.retain(|(item, _)| waiting == 0 || !Ledger::is_key(&item.key));
+            self.client.finisher.watch(self.partition, self.cx.now.mono);
         }
         let absorb = if is_in_order && !is_part { serve::absorb_in_order } else { serve::absorb };
         let mut records = Records::new();

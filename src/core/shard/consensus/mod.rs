@@ -10,6 +10,7 @@
 //! | `client/` | the coordinator: which requests use the log, and finding the leader |
 //! | `leader/` | winning a ballot, reading and evaluating requests, holding replies back |
 //! | `commands/` | what each command does, as a pure function of the keys that it reads |
+//! | `intents/` | two-phase commit, for transactions across partitions |
 //! | `log/` | what every replica does: voting, following and failover |
 //! | `basis` | checking what a write in one round has read |
 //! | `absent`, `unchanged/` | deletes that need no entry; values that need not be sent |
@@ -18,7 +19,7 @@
 //! | `fitness` | when a node should not lead |
 //! | `pages`, `collector` | the pages of collections; when their garbage is collected |
 //! | `page_cache` | the decoded pages that leaders keep between rounds |
-//! | `snapshots`, `undo` | what the log has replaced during a backup; and during a catch-up |
+//! | `snapshots/`, `undo` | what the log has replaced during a backup; and during a catch-up |
 //! | `stalls` | finding the logs that do not answer, for health checks |
 //! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
@@ -72,6 +73,7 @@ mod decisions;
 mod env;
 mod fitness;
 mod inspect;
+mod intents;
 mod leader;
 mod log;
 mod nudges;
@@ -100,12 +102,13 @@ use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, refuse_message};
 use crate::shard::protocol::consensus::{Body, Done, Envelope};
-use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, Nack, Route, Seq};
+use crate::shard::protocol::{ACCEPTOR_BUCKET, LEDGER_BUCKET, Message, Nack, Route, Seq};
 use crate::shard::replica::{Doubt, Forwards, Partition};
 use crate::shard::replication::{AntiEntropy, ConsensusLogs};
 use crate::time::{Mono, earliest};
 use client::LogClient;
 pub(crate) use client::routing;
+pub(crate) use commands::answer_too_long;
 pub(crate) use decisions::HeldDecisions;
 use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};
@@ -115,6 +118,7 @@ pub(crate) use log::stored::value_bytes_min;
 pub(crate) use pages::page_key;
 use partition_map::{PartitionMap, PartitionQueue};
 use quorums::Quorums;
+pub(crate) use results::request_name;
 use snapshots::Snapshots;
 use timers::Timers;
 
@@ -140,7 +144,7 @@ pub(crate) struct Consensus {
     /// The same for the results that exist only in memory.
     recent_bytes: usize,
     next_eviction: Option<Mono>,
-    snapshots: Snapshots,
+    pub(crate) snapshots: Snapshots,
     pub(crate) page_cache: page_cache::PageCache,
     /// The size of the pages of collections, if it is not the usual one.
     pub(crate) page_bytes: Option<usize>,
@@ -203,6 +207,7 @@ impl Consensus {
     /// A record has come from the disk.
     pub(crate) fn on_fetched(&mut self) {
         self.due.extend(mem::take(&mut self.stalled));
+        self.client.finisher.on_fetched();
     }
 
     /// The log of a partition, which runs in this turn.
@@ -265,6 +270,7 @@ impl Consensus {
         }
         client::on_timer(cx, &mut self.client);
         self.client.collector.on_timer(cx);
+        self.client.finisher.on_timer(cx);
         self.client.stalls.on_timer(cx);
         self.client.nudges.request_barriers(cx);
         self.snapshots.expire(cx.now.mono);
@@ -281,6 +287,9 @@ impl Consensus {
         let owned: Vec<_> = cx.partitions.iter().map(|it| (it.id(), it.is_rebuilding())).collect();
         for (partition, is_rebuilding) in owned {
             let Some(quorums) = log_quorums(cx, partition) else { continue };
+            if cx.table.count(partition, LEDGER_BUCKET) > 0 {
+                self.client.finisher.watch(partition, cx.now.mono);
+            }
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
             if is_unread

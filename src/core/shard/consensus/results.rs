@@ -37,6 +37,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Head, Job, Task, Window};
+use crate::shard::protocol::steps::RequestName;
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::time::{Mono, Now};
 
@@ -72,6 +73,8 @@ enum Kind {
     Batch,
     /// OUTCOME reported the id as not applied, so it never may be.
     Fenced,
+    /// A transaction across partitions has committed. Written from feature level 5 on.
+    Spanning,
 }
 
 /// The result records of one partition, in memory.
@@ -297,7 +300,7 @@ impl<'a> RoundResults<'a> {
                 Kind::Fenced if command.keys().any(|key| key.token == token) => true,
                 Kind::Fenced => continue,
                 Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
-                Kind::Single | Kind::Delete | Kind::Batch => {
+                Kind::Single | Kind::Delete | Kind::Batch | Kind::Spanning => {
                     other.fingerprint == fingerprint(command)
                 }
             };
@@ -305,9 +308,38 @@ impl<'a> RoundResults<'a> {
             let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
             return Some(if is_same { decode(&other.reply, id) } else { reused() });
         }
-        if !job.is_retry {
-            return None;
+        if job.is_retry { self.unrecorded_reply(id) } else { None }
+    }
+
+    /// The same as [`Self::replay`], for a transaction across partitions with these `keys` here.
+    pub(super) fn replay_step(&self, request: RequestName, keys: &[Key]) -> Option<Reply> {
+        let RequestName { id, fingerprint, is_retry, .. } = request;
+        let found = self.cache.of_id(&self.fresh, id).find(|(token, it)| {
+            it.kind != Kind::Fenced || keys.iter().any(|key| key.token == *token)
+        });
+        match found {
+            Some((_, it)) if it.kind == Kind::Fenced || it.fingerprint == fingerprint => {
+                Some(decode(&it.reply, id))
+            }
+            Some(_) => Some(Reply::Fault(Fault::RequestIdReused { request_id: id })),
+            None if is_retry => self.unrecorded_reply(id),
+            None => None,
         }
+    }
+
+    /// Records the encoded result of a transaction across partitions that has written keys.
+    pub(super) fn remember_step(&mut self, request: RequestName, reply: Bytes) {
+        let RequestName { id, token, fingerprint, is_retry } = request;
+        if id.is_given() || is_retry || is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX) {
+            self.fresh
+                .insert((id, token), StoredResult { kind: Kind::Spanning, fingerprint, reply });
+        } else {
+            self.carried.push((id, reply));
+        }
+    }
+
+    /// The reply to a retry whose id is in no record.
+    fn unrecorded_reply(&self, id: RequestId) -> Option<Reply> {
         if let Some(reply) = self.in_memory(id) {
             sometimes!("a coordinator's retry through the log returned the first result");
             return Some(reply);
@@ -321,11 +353,16 @@ impl<'a> RoundResults<'a> {
     /// Answers OUTCOME. An id that was certainly never applied is fenced from now on.
     pub(super) fn outcome(&mut self, result_key: ResultKey) -> Settled {
         let (id, token) = result_key;
-        let is_meant = |(of, it): &(Token, &StoredResult)| *of == token || it.kind == Kind::Batch;
+        let is_meant = |(of, it): &(Token, &StoredResult)| {
+            *of == token || matches!(it.kind, Kind::Batch | Kind::Spanning)
+        };
         let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
+        let has_committed = recorded.is_some_and(|(_, it)| it.kind == Kind::Spanning);
         let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
         let (known, detail) = match found {
-            Some(reply) if reply.has_written() => (Known::Applied, "the log holds its result"),
+            Some(reply) if reply.has_written() || has_committed => {
+                (Known::Applied, "the log holds its result")
+            }
             Some(_) => (Known::NotApplied, "it changed nothing, and no retry of it will"),
             None if self.may_have_dropped(id) == Some(false) => {
                 let reply = encode(&Reply::Fault(Fault::RequestIdRefused { request_id: id }));
@@ -421,6 +458,16 @@ fn decode(reply: &[u8], request_id: RequestId) -> Reply {
 fn write_record(workspace: &mut Workspace, key: &Key, value: Option<Bytes>) {
     workspace.insert(key.clone(), Object::default());
     workspace.write_internal(key, value);
+}
+
+/// Names a command that runs across partitions, so that any retry finds its result at the home.
+pub(crate) fn request_name(id: RequestId, command: &Command, is_retry: bool) -> RequestName {
+    RequestName {
+        id,
+        token: result_key(id, command).1,
+        fingerprint: fingerprint(command),
+        is_retry,
+    }
 }
 
 fn result_key(id: RequestId, command: &Command) -> ResultKey {

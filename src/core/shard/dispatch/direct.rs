@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::Shard;
 use crate::api::collection::Kind;
-use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext};
+use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext, databases};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::protocol::{Late, Origin, Output, Ticket};
-use crate::shard::replica::{Duty, Lookup, Table, Write, WriteEffect};
+use crate::shard::replica::{Duty, Keys, Lookup, Table, Write, WriteEffect};
 use crate::time::Now;
 
 /// A command must take the ordinary path. Nothing was changed.
@@ -60,7 +60,7 @@ impl Shard {
             && !view.has_primary()
             && !self.features.bootstrap.is_awaited
             && self.features.evictor.is_off(view)
-            && layout.buckets.exists(bucket)
+            && (layout.buckets.has(bucket) || databases().contains(&bucket))
             && layout.buckets.policy_in_effect(bucket) == Policy::default()
             && !layout.extension.partitioning.changed.contains(&bucket)
             && layout.conversion(bucket).is_none()
@@ -163,7 +163,10 @@ impl Shard {
         let partition = key.token.partition(shared.view.layout().ok_or(Declined)?.partitions);
         let is_free = matches!(shared.view.replicas(partition), &[only] if shared.view.is_me(only))
             && shared.view.joint_replicas(partition).is_none()
-            && shared.partitions.able_to(Duty::ServeReads, partition).is_some()
+            && shared
+                .partitions
+                .able_to(Duty::ServeReads, partition)
+                .is_some_and(|it| !it.locks.cover(Keys::At(key.token)))
             && !queues.parked.blocks(key.token)
             && !queues.behind.blocks(key.token);
         is_free.then_some(partition).ok_or(Declined)

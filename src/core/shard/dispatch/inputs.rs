@@ -17,7 +17,6 @@ use crate::shard::consensus::Consensus;
 use crate::shard::features::admin::verify_keys::listing;
 use crate::shard::features::admin::{explain, verify_clocks};
 use crate::shard::features::eviction::uses;
-use crate::shard::features::redis::sentinel;
 use crate::shard::features::search::feed;
 use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
@@ -34,7 +33,7 @@ use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
     AntiEntropy, BatchLocks, BatchLogs, ContentCheck, Hints, Ownership, Pages, Ring, SharedReads,
-    Sweeper, batch, expiry, ownership, relay, serve,
+    Sweeper, batch, expiry, holds, ownership, relay, serve,
 };
 
 /// The features of a shard that have state of their own. Only the router sees all of them.
@@ -81,7 +80,7 @@ impl Features {
             Input::Durable { upto } => cx.loopback.on_durable(upto),
             Input::View(view) => self.on_view(cx, before, &view),
             Input::Digests { node, digests } => self.anti_entropy.on_digests(cx, node, &digests),
-            Input::Sick(_) => sentinel::on_view(cx, &mut self.redis, &self.consensus),
+            Input::Sick(_) => {}
         }
         self.finish_step(cx);
     }
@@ -125,12 +124,28 @@ impl Features {
         self.pages.work(cx, units);
         self.run_loopback(cx);
         self.run_consensus(cx);
-        sentinel::follow_leader(cx, &mut self.redis, &self.consensus);
+        if std::mem::take(&mut cx.partitions.has_unlocked) {
+            self.release_held(cx);
+        }
         self.run_evictor(cx);
         self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
         self.run_loopback(cx);
         self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
+    }
+
+    /// Lets requests go on that have waited for the locks of transactions.
+    fn release_held(&mut self, cx: &mut Context<'_>) {
+        for (from, read) in holds::release(cx) {
+            self.on_message(cx, from, read);
+        }
+    }
+
+    /// Serves a quorum read that waits for no vote, unless its keys are locked.
+    fn on_settled(&mut self, cx: &mut Context<'_>, from: NodeId, read: Message) {
+        if let Some(read) = holds::unless_locked(cx, from, read) {
+            self.on_message(cx, from, read);
+        }
     }
 
     /// Lets writes go on that have waited for the disk.
@@ -201,6 +216,9 @@ impl Features {
         self.observers.with(cx, |cx, it| feed::on_timer(cx, &mut it.feed));
         self.observers.with(cx, |cx, it| changes::on_timer(cx, &mut it.journal));
         self.on_ring_timer(cx);
+        if holds::on_timer(cx) {
+            self.release_held(cx);
+        }
         self.consensus.on_timer(cx);
     }
 
@@ -274,12 +292,15 @@ impl Features {
             Message::Confirm(message) => self.reads.on_message(cx, from, *message),
             Message::Settled(message) => {
                 if let Some(message) = self.consensus.unless_in_doubt(cx, from, *message) {
-                    self.on_message(cx, from, message);
+                    self.on_settled(cx, from, message);
                 }
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
             Message::Content(message) => compare::on_request(cx, from, &message),
             Message::Survey(it) => serve::survey::on_request(cx, &self.anti_entropy, from, &it),
+            Message::Tracking(message) => {
+                self.redis.tracking.get_or_insert_default().on_message(cx, from, *message);
+            }
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
@@ -330,6 +351,7 @@ impl Features {
             Reader::HintHandoff,
             Reader::RingPurge,
             Reader::SearchTexts,
+            Reader::Locks,
             Reader::Consensus,
         ] {
             self.resume_reader(cx, reader, token);
@@ -355,6 +377,7 @@ impl Features {
             Reader::SearchTexts => {
                 observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
             }
+            Reader::Locks => holds::recovery::on_fetched(cx, token),
             Reader::Consensus => self.consensus.on_fetched(),
         }
         self.consensus.client.start_submitted(cx);
@@ -362,7 +385,7 @@ impl Features {
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
     /// waited for newly released keys.
-    fn run_loopback(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn run_loopback(&mut self, cx: &mut Context<'_>) {
         loop {
             self.consensus.client.start_submitted(cx);
             if let Some((token, queue)) = cx.queues.freed.pop_front() {
@@ -460,10 +483,12 @@ impl Features {
         cx.partitions.expiring.resume();
         self.consensus.on_view(cx);
         self.reads.review(cx);
-        sentinel::on_view(cx, &mut self.redis, &self.consensus);
         for id in cx.operations.ids() {
             self.notify(cx, id, Event::ViewChange);
             self.consensus.client.start_submitted(cx);
+        }
+        if let Some(tracking) = &mut self.redis.tracking {
+            tracking.on_view(cx);
         }
         conversion::on_view(cx, self.consensus.page_bytes);
         for (from, message) in self.ring.release_fenced(cx) {
@@ -471,6 +496,11 @@ impl Features {
         }
         self.observers.with(cx, |cx, it| feed::update(cx, &mut it.feed));
         self.observers.with(cx, |cx, it| notifications::on_view(cx, &mut it.notifier));
+        self.resume_clients(cx);
+    }
+
+    /// Starts the requests that have waited for this view.
+    fn resume_clients(&mut self, cx: &mut Context<'_>) {
         for (ticket, request) in self.bootstrap.take_ready(cx) {
             self.on_client(cx, ticket, request);
         }
@@ -500,7 +530,7 @@ impl Features {
         while self.consensus.has_work() {
             while let Some(partition) = self.consensus.take_due() {
                 for (from, message) in self.consensus.run(cx, &mut self.anti_entropy, partition) {
-                    self.on_message(cx, from, message);
+                    self.on_settled(cx, from, message);
                 }
             }
             self.run_loopback(cx);

@@ -7,6 +7,7 @@ pub(crate) mod observers;
 mod requests;
 mod responses;
 pub(crate) mod review;
+mod tracking;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem;
@@ -25,8 +26,9 @@ use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::calls::Operations;
-use crate::shard::calls::context::{Shared, TurnBudget};
+use crate::shard::calls::context::{Shared, SpanningCounts, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
+use crate::shard::calls::held::HeldRequests;
 use crate::shard::calls::latency::Latency;
 use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
@@ -103,6 +105,7 @@ impl Shard {
             random,
             submitted: VecDeque::new(),
             queues: WaitQueues::default(),
+            held: HeldRequests::default(),
             loader: Loader::default(),
             loopback: Loopback::default(),
             latency: Latency::default(),
@@ -111,6 +114,7 @@ impl Shard {
             repairs: RepairSchedule::new(sync.bytes_per_s / u64::from(shards)),
             turn_budget: TurnBudget::default(),
             counters: Counters::default(),
+            spanning: SpanningCounts::default(),
             non_replica_requests: 0,
         };
         let features = Features {
@@ -193,6 +197,7 @@ impl Shard {
             self.shared.operations.deadline(),
             self.shared.queues.parked.deadline(),
             self.shared.queues.behind.deadline(),
+            self.shared.held.deadline,
             self.features.disk_queue.deadline(),
             self.features.batch_logs.deadline(),
             self.shared.partitions.expiring.deadline(),
@@ -224,6 +229,7 @@ impl Shard {
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
             || !self.shared.partitions.torn.is_empty()
+            || self.shared.partitions.has_unlocked && !self.shared.held.queue.is_empty()
     }
 
     /// Runs background jobs for at most `units` records.
@@ -247,6 +253,16 @@ impl Shard {
         self.features.batch_logs.len()
     }
 
+    /// Its counts of transactions across partitions since startup.
+    pub fn spanning_counts(&self) -> SpanningCounts {
+        self.shared.spanning
+    }
+
+    /// The number of intents that this shard stores.
+    pub fn open_intents(&self) -> usize {
+        self.shared.partitions.open_intents
+    }
+
     /// The number of blocked clients that wait for a wake-up, with no command under way.
     pub(crate) fn sleeping_clients(&self) -> usize {
         redis::sleeping_clients(&self.shared.operations)
@@ -257,7 +273,9 @@ impl Shard {
         let jobs = self.features.pages.len() + self.features.locks.len();
         (
             self.shared.operations.len() + jobs,
-            self.shared.queues.parked.len() + self.shared.queues.behind.len(),
+            self.shared.queues.parked.len()
+                + self.shared.queues.behind.len()
+                + self.shared.held.queue.len(),
         )
     }
 
@@ -287,6 +305,7 @@ impl Shard {
             + self.features.consensus.page_cache.memory_bytes()
             + self.shared.partitions.chunked.counts.memory_bytes()
             + self.features.redis.script_bytes()
+            + self.features.redis.tracking.as_ref().map_or(0, |it| it.memory_bytes())
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();

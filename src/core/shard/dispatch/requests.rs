@@ -2,7 +2,7 @@
 
 use super::inputs::Features;
 use crate::api::transaction::Notice;
-use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request};
+use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -10,11 +10,11 @@ use crate::redis::{Evaluated, Refusal, Value};
 use crate::shard::calls::{Context, Queue, Waiting};
 use crate::shard::consensus::routing;
 use crate::shard::features::admin::buckets::DefineOp;
-use crate::shard::features::admin::census;
 use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
+use crate::shard::features::admin::{census, cut};
 use crate::shard::features::eviction::levels;
-use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
+use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, SpanningOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::dedup::outcome::OutcomeOp;
@@ -73,7 +73,17 @@ impl Features {
             path @ (Path::Log | Path::LogOrPlain | Path::PlainAfterLog) => {
                 routing::begin(cx, ticket, request, (path, begin_after_log))
             }
+            Path::Redis if let Some(asked) = cut::asked(&request) => cut::begin(
+                cx,
+                (&mut self.consensus, &mut self.redis),
+                Origin::Client(ticket),
+                asked,
+            ),
             Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
+            Path::Spanning => {
+                SpanningOp::begin(cx, Origin::Client(ticket), *request, Vec::new(), None);
+                Ok(())
+            }
             Path::ChangeFeed => self.observers.with(cx, |cx, it| {
                 let changes = Changes::of(&request.op).expect("the plan matched it").clone();
                 ChangesOp::begin(cx, &mut it.journal, ticket, changes, request.left_ms)
@@ -133,6 +143,10 @@ impl Features {
             op if ConvergentWrite::of(op).is_some() => {
                 lead_forwarded(cx, origin, partition, &mut request)
             }
+            _ if let Some(asked) = cut::asked(&request) => {
+                cut::begin(cx, (&mut self.consensus, &mut self.redis), origin, asked)
+                    .map(|()| Admission::Done)
+            }
             Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
                 let (redis, left_ms) = (&mut self.redis, request.left_ms);
                 if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
@@ -184,12 +198,17 @@ fn check_session(view: &ShardView, request: &Request) -> Result<(), Fault> {
     Err(Fault::BadSession { text })
 }
 
-/// Refuses a write to a numbered database while nodes of the first release may be members.
+/// Refuses a write to a numbered database while nodes of the first release may be members, and
+/// the keys of the functions while older nodes do not know their bucket.
 fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
-    let Some(layout) = view.layout().filter(|layout| !layout.has_level_2()) else {
+    let Some(layout) = view.layout().filter(|_| !view.has_level_5()) else {
         return Ok(());
     };
     let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
+    if request.op.bucket().is_some_and(|it| it == functions_bucket() && is_implicit(it)) {
+        let is_keyless = matches!(&request.op, Op::Conditional(it) if it.keys().next().is_none());
+        return if is_keyless { Ok(()) } else { Err(Fault::NoBucket) };
+    }
     if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
         view.upgraded_layout("a write to the databases 1 to 15")?;
     }

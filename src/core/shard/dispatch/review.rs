@@ -1,6 +1,8 @@
 //! What a shard reports about the status of its replicas, for the health of its node.
 
 use super::Shard;
+use crate::causality::NodeId;
+use crate::hash::{BucketId, Token};
 use crate::shard::protocol::{Output, Seq};
 use crate::shard::replica::{Condition, Duty, Table};
 use crate::time::{Mono, Now};
@@ -13,6 +15,10 @@ pub struct ShardStatus {
     pub(crate) has_stalled_log: bool,
     /// While a put waits too long for the disk: the newest durable put, and when the wait began.
     pub disk_wait: Option<(Seq, Mono)>,
+    /// Whether the first partition of database 0 belongs to this shard.
+    pub has_database_0: bool,
+    /// The last known leader of database 0, if that is a single partition.
+    pub database_0_leader: Option<NodeId>,
 }
 
 impl Shard {
@@ -24,7 +30,15 @@ impl Shard {
         let of_node = [Condition::DiskFull, Condition::MemoryFull, Condition::SuspectClock];
         let mut of_data = cx.partitions.iter().filter_map(|it| it.obstacle(Duty::LeadWrite));
         let outdated = of_data.find(|&it| it == Condition::Outdated);
+        let layout = cx.view.layout();
+        let first = layout
+            .map(|it| it.placed(BucketId::default()).confine(Token(0)).partition(it.partitions));
+        let only =
+            first.filter(|_| layout.is_some_and(|it| it.is_single_partition(BucketId::default())));
         ShardStatus {
+            has_database_0: first.is_some_and(|id| cx.partitions.belongs_here(id)),
+            database_0_leader: only
+                .and_then(|id| self.features.consensus.leader_of(id, cx.view.me())),
             conditions: of_node.into_iter().filter(|&it| cx.is(it)).chain(outdated).collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
             disk_wait: cx.stalled_since().map(|since| (cx.loopback.durable(), since)),

@@ -8,6 +8,8 @@ pub(crate) mod forecast;
 pub(crate) mod notifications;
 pub(crate) mod redis;
 pub(crate) mod search;
+mod spanning;
+pub(crate) mod tracking;
 
 pub(crate) use admin::bootstrap::Bootstrap;
 pub(crate) use changes::{ChangesOp, Journal};
@@ -15,3 +17,4 @@ pub(crate) use eviction::Evictor;
 pub(crate) use notifications::Notifier;
 pub(crate) use redis::{BroadcastOp, Redis};
 pub(crate) use search::{IndexFeed, SearchOp};
+pub(crate) use spanning::SpanningOp;

@@ -31,6 +31,9 @@ pub const PAGE_BUCKET: BucketId = BucketId(u32::MAX - 18);
 /// The bucket of undo records. No client can name it, and replicas never compare it.
 pub const UNDO_BUCKET: BucketId = BucketId(u32::MAX - 20);
 
+/// The bucket of ledgers and large intents. It is replicated, and no client can name it.
+pub const LEDGER_BUCKET: BucketId = BucketId(u32::MAX - 23);
+
 /// Spreads keys over the tokens of a partition, but for the first one.
 pub(crate) fn spread((first, last): (Token, Token), key: Key) -> Key {
     Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::steps::Step;
 use super::{CallId, Copies, ReplicaItem, Route};
 use crate::api::transaction::Arrival;
 use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
@@ -189,6 +190,8 @@ pub(crate) enum Task {
     /// Runs a command unless this time has come, in milliseconds since the Unix epoch. Sent from
     /// feature level 4 on.
     RunBefore(Command, u64),
+    /// A step of a transaction across partitions. Sent from feature level 5 on.
+    Step(Box<Step>),
 }
 
 /// What a leader needs to wake a blocked client.
@@ -427,14 +430,24 @@ impl Task {
         }
     }
 
+    pub(crate) fn step(&self) -> Option<&Step> {
+        if let Self::Step(step) = self { Some(step) } else { None }
+    }
+
     /// The keys that are read before it is evaluated.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        let owners = if let Self::Sweep(sweep) = self { &sweep.keys[..] } else { &[] };
-        self.command().into_iter().flat_map(Command::keys).chain(owners)
+        let others = if let Self::Sweep(sweep) = self {
+            &sweep.keys[..]
+        } else if let Self::Step(step) = self {
+            &step.keys[..]
+        } else {
+            &[]
+        };
+        self.command().into_iter().flat_map(Command::keys).chain(others)
     }
 
     pub(crate) fn is_write(&self) -> bool {
-        self.command().is_some_and(Command::is_write)
+        self.command().is_some_and(Command::is_write) || self.step().is_some_and(Step::is_write)
     }
 }
 

@@ -64,7 +64,7 @@ pub enum Input {
         digests: Arc<[(PartitionId, u64)]>,
     },
     /// The members that report a full or hung disk or a stuck shard, including this node. Only the
-    /// choice of the Sentinel master and the reason for a delayed conversion depend on it.
+    /// reason for a delayed conversion depends on it.
     Sick(BTreeSet<NodeId>),
 }
 

@@ -12,6 +12,7 @@ pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
 use super::survey::SurveyMessage;
+use super::tracking::TrackingMessage;
 use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
     Attempt, BatchKind, Cause, Command, Fault, Holding, Item, Op, Reply, Request, RequestId, Scan,
@@ -320,6 +321,8 @@ pub enum Message {
     Content(Box<ContentMessage>),
     /// A question about many partitions, or its answer. Sent from feature level 5 on.
     Survey(Box<SurveyMessage>),
+    /// Client tracking.
+    Tracking(Box<TrackingMessage>),
     /// Any other message, with the ring epoch of the shard that sent it.
     Fenced {
         /// The ring epoch; never 0.
@@ -605,18 +608,22 @@ impl Message {
             Self::Confirm(message) => message.route(),
             Self::Content(message) => message.route(),
             Self::Survey(message) => message.route(),
+            Self::Tracking(message) => message.route(),
             Self::Chunks(request) => Route::Partition(request.partition),
             Self::Relay(relay) => Route::Partition(relay.partition),
         }
     }
 }
 
-/// The released enum cannot grow, so these reasons travel as [`Nack::Rebuilding`].
+/// The released enum cannot grow, so these reasons travel as other ones.
 impl Nack {
     /// The replica is healthy, but a record that the request needs is corrupt.
     pub(crate) const CORRUPT_RECORD: Self = Self::Rebuilding;
     /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
     pub(crate) const CLOCK_UNCERTAIN: Self = Self::Rebuilding;
+    /// The write is durable, but its key is locked. An acknowledgement follows when it is free.
+    /// Sent from feature level 5 on.
+    pub(crate) const LOCKED: Self = Self::Done;
 }
 
 impl CallId {

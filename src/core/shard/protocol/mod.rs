@@ -9,19 +9,22 @@ pub(crate) mod content_check;
 pub(crate) mod copies;
 pub(crate) mod faults;
 mod io;
+pub(crate) mod ledger;
 pub mod message;
 pub(crate) mod relay;
 pub(crate) mod ring;
 mod scripts;
 pub(crate) mod search;
 pub(crate) mod stamp;
+pub(crate) mod steps;
 pub(crate) mod survey;
+pub(crate) mod tracking;
 
 pub(crate) use self::ring::{Cursor, Requests, RequestsPage, RingMessage};
 pub(crate) use crate::seq::Seq;
 pub use buckets::{
-    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET,
-    TOKEN_TOMBSTONE_BUCKET, UNDO_BUCKET,
+    ACCEPTOR_BUCKET, BATCH_LOG_BUCKET, HINT_BUCKET, LEDGER_BUCKET, PAGE_BUCKET, REFUSED_BUCKET,
+    RESULT_BUCKET, TOKEN_TOMBSTONE_BUCKET, UNDO_BUCKET,
 };
 pub(crate) use buckets::{encode, spread};
 pub use chunks::ChunkRequest;

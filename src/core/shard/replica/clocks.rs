@@ -23,6 +23,8 @@ pub(crate) struct Clocks {
     pub(crate) median: MedianClock,
     /// The highest wall-clock time of a purge since startup, in milliseconds.
     pub(crate) highest_purge_ms: u64,
+    /// The first microsecond that no script has seen.
+    unused_us: u64,
 }
 
 impl Clocks {
@@ -32,6 +34,16 @@ impl Clocks {
             self.hybrid.reset();
         }
         self.write.advance(now);
+    }
+
+    /// Reserves one microsecond of Unix time for each of so many commands, and returns the first.
+    /// The wall clock has only milliseconds, so the monotonic one supplies the last digits.
+    pub(crate) fn script_time_us(&mut self, now: Now, commands: usize) -> u64 {
+        let read_us = now.unix_ms.saturating_mul(1_000).saturating_add(now.mono.0 % 1_000);
+        let was_set_back = self.unused_us.saturating_sub(read_us) > CLOCK_WARNING_MS * 1_000;
+        let first_us = if was_set_back { read_us } else { read_us.max(self.unused_us) };
+        self.unused_us = first_us.saturating_add(commands as u64);
+        first_us
     }
 
     /// The time by which this shard purges, in milliseconds since the Unix epoch.

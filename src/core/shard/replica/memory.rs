@@ -6,7 +6,7 @@
 
 use crate::limits::{
     JOURNAL_BYTES_MAX, LOG_RESULT_BYTES_MAX, MEMBER_COUNT_BYTES_MAX, PAGE_CACHE_BYTES_MAX,
-    REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX,
+    REQUESTS_REMEMBERED, SCRIPT_CACHE_BYTES_MAX, SNAPSHOT_BYTES_MAX, TRACKING_BYTES_MAX,
 };
 
 /// The memory of a remembered request id, in bytes.
@@ -18,6 +18,7 @@ const FORWARDED_SHARE: usize = 12;
 const RESULTS_SHARE: usize = 8;
 const SNAPSHOTS_SHARE: usize = 4;
 const SCRIPTS_SHARE: usize = 16;
+const TRACKING_SHARE: usize = 16;
 const PAGES_SHARE: usize = 32;
 const MEMBER_COUNTS_SHARE: usize = 32;
 const JOURNAL_SHARE: usize = 8;
@@ -94,6 +95,11 @@ impl MemoryBudget {
     /// The bytes that the counts of convergent collections may take.
     pub(crate) fn member_count_bytes(self) -> usize {
         MEMBER_COUNT_BYTES_MAX.min(self.0 / MEMBER_COUNTS_SHARE)
+    }
+
+    /// The bytes for the keys that the shard's connections track, and for those that it reports.
+    pub(crate) fn tracking_bytes(self) -> usize {
+        TRACKING_BYTES_MAX.min(self.0 / TRACKING_SHARE)
     }
 
     /// The bytes of scripts that the shard caches.

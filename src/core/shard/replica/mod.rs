@@ -16,6 +16,7 @@ pub(crate) use clocks::Clocks;
 pub(crate) use forwards::Forwards;
 pub(crate) use memory::{MemoryBudget, MemoryUse};
 pub(crate) use partition::doubt::{Doubt, HeldReads};
+pub(crate) use partition::locks::Keys;
 pub(crate) use partition::owned::Partitions;
 pub(crate) use partition::{Minted, Partition, Seen, Write, WriteEffect};
 pub(crate) use repairs::RepairSchedule;

@@ -7,6 +7,7 @@ pub(crate) mod convergent;
 pub(crate) mod dedup;
 pub(crate) mod expiry;
 pub(crate) mod hints;
+pub(crate) mod holds;
 pub(crate) mod key_events;
 pub(crate) mod ownership;
 pub(crate) mod read;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::ring::{Rebuilds, Ring};
-use super::{AntiEntropy, BatchLocks, undo};
+use super::{AntiEntropy, BatchLocks, holds, undo};
 use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
@@ -187,6 +187,7 @@ impl Ownership {
         }
         cx.partitions.own(partition);
         undo::open(cx, id);
+        holds::recovery::begin(cx, id);
         self.unrecovered.push(id);
     }
 

@@ -43,6 +43,14 @@ impl ShardView {
             .try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }
 
+    /// The same for the keys of a transaction across partitions.
+    pub(crate) fn check_step_placement(&self, keys: &[Key]) -> Result<(), Fault> {
+        let Some(layout) = self.layout_with_changes() else { return Ok(()) };
+        keys.iter().try_for_each(|key| {
+            check(layout, key.bucket, |it| it.has_placed(key) && !layout.is_convergent(key.bucket))
+        })
+    }
+
     /// Whether a key lies where the current policy of its bucket does not look for it.
     pub(crate) fn is_misplaced(&self, key: &Key) -> bool {
         self.layout().is_some_and(|layout| {

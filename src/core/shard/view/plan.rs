@@ -30,7 +30,7 @@
 //! * Leaving the log lets a `sloppy` write use hints. If the replicas are merely silent, the log
 //!   gets half of the request's time first.
 //! * A partition's only replica skips its idle log for the last two kinds, unless they have a
-//!   request id. That changes no result.
+//!   request id. That changes no result. At `one` it also does if the key is locked.
 
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
@@ -53,6 +53,8 @@ pub(crate) enum Path {
     PlainAfterLog,
     /// By the coordinator of Redis transactions and broadcasts.
     Redis,
+    /// By the logs of several partitions, in one transaction.
+    Spanning,
     ChangeFeed,
     /// By the plain path, and by at most one leader.
     ConvergentWrite,
@@ -81,6 +83,9 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
         Op::Put { .. } | Op::Delete { .. } | Op::Expire { .. } if logs_writes => Path::Log,
         Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
             plan_write(request, key, view, facts)
+        }
+        Op::Batch { items, .. } if logs_writes && spans(view, items.iter().map(|it| &it.key)) => {
+            Path::Spanning
         }
         Op::Batch { .. } => plain_unless(logs_writes, Path::Log),
         Op::Get { .. } => plain_unless(logs_reads || is_linearizable, Path::Log),
@@ -128,9 +133,22 @@ fn plan_command(command: &Command, view: &ShardView) -> Path {
         Command::Changes(_) => Path::ChangeFeed,
         Command::Convergent(_) => Path::ConvergentWrite,
         Command::GetMembers(_) => Path::ConvergentRead,
+        Command::GetMany { .. } | Command::SetMany { .. } | Command::DeleteMany { .. }
+            if spans(view, command.keys()) =>
+        {
+            Path::Spanning
+        }
         _ if reads_members(command) && is_convergent() => Path::ConvergentRead,
         _ => Path::Log,
     }
+}
+
+/// Whether keys lie in several partitions, whose logs can commit together.
+fn spans<'a>(view: &ShardView, keys: impl Iterator<Item = &'a Key>) -> bool {
+    view.layout().filter(|it| it.partitions > 1 && view.has_level_5()).is_some_and(|layout| {
+        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
+        partitions.next().is_some_and(|first| partitions.any(|other| other != first))
+    })
 }
 
 /// The second table of this module, for a write of one key in an ordinary masterless bucket.

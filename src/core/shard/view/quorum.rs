@@ -199,6 +199,14 @@ impl<'a> Quorum<'a> {
         self.size >= Self::within(self.scope, Demand::MAJORITY, self.replicas).size
     }
 
+    /// Whether the request is ordered with transactions, and so waits for their locks.
+    pub(crate) fn awaits_intents(self) -> bool {
+        let Demand { level, number, .. } = self.demand;
+        (level != Consistency::One || number.is_some())
+            && !self.demand.is_local()
+            && self.is_majority()
+    }
+
     /// Whether a replica's answer counts.
     pub(crate) fn includes(self, node: NodeId) -> bool {
         match self.scope {

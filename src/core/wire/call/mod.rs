@@ -4,7 +4,9 @@
 //! came with its request. An MGET makes one request per key; KEYS requests the next page when the
 //! previous one has arrived.
 
+mod explain;
 pub(super) mod flush;
+mod isolation;
 mod length;
 pub(super) mod pages;
 pub(super) mod sharing;
@@ -20,13 +22,11 @@ use super::diagnostics::{Excerpt, Timeline};
 use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
-use crate::api::collection::{self, Kind};
-use crate::api::convergent::entries::is_merged;
 use crate::api::{
-    Access, AccessExt, Attempt, Command, Consistency, Explained, Fate, Fault, Mode, Op, Page, Read,
-    Reply, Request, RequestId, Scan, Transaction,
+    Access, AccessExt, Attempt, Command, Consistency, Fault, Mode, Op, Page, Read, Reply, Request,
+    RequestId, Scan, Transaction,
 };
-use crate::causality::{ActorExt, Entry};
+use crate::causality::Entry;
 use crate::cluster::Layout;
 use crate::hash::{self, BucketId, Key, Token};
 use crate::limits::{
@@ -37,6 +37,8 @@ use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
 use crate::redis::{Evaluated, Value, aborted};
 use crate::time::{Mono, Now};
+use explain::FollowUp;
+pub(super) use explain::{Contents, explanation};
 use flush::Flush;
 use pages::{Evaluation, PageReads, Shown};
 use witness::Asked;
@@ -55,8 +57,11 @@ pub struct Call {
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
-    /// Whether it explains a key of a convergent bucket.
-    explains_parts: bool,
+    explain: FollowUp,
+    /// Whether its client lets it overtake commands on other keys in a linearizable bucket.
+    pub(super) waives_order: bool,
+    /// The Redis command behind a request that is no transaction, in a linearizable bucket.
+    original: Option<Box<sharing::Original>>,
     /// The scope by which its lists of keys are filtered.
     scope: Option<Arc<AccessScope>>,
     /// The requested keys, if the client uses a session.
@@ -97,15 +102,6 @@ pub(super) enum Replies {
     /// The result of a transaction that only reads.
     Evaluated(Box<Value>),
     Walked(Box<Walked>),
-}
-
-/// What an explained key holds.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Contents {
-    /// The type and the length of the winner, if that is a collection.
-    pub(super) members: Option<(Kind, usize)>,
-    /// Whether its versions are the parts of one convergent value.
-    pub(super) is_merged: bool,
 }
 
 /// The result of a multi-page scan of the ring.
@@ -187,7 +183,9 @@ impl Call {
             is_interrupted: false,
             closes: false,
             has_empty_pattern: false,
-            explains_parts: false,
+            explain: FollowUp::default(),
+            waives_order: false,
+            original: None,
             scope: None,
             asked,
             command,
@@ -248,6 +246,12 @@ impl Call {
             many.transaction = Some(transaction);
         }
         call
+    }
+
+    #[must_use]
+    pub(super) fn with_answer(mut self, answer: Answer) -> Self {
+        self.answer = answer;
+        self
     }
 
     /// Takes what is left to do of its transaction, if it has one that only reads.
@@ -315,58 +319,6 @@ impl Call {
     /// Answers a call that has sent no request yet.
     pub(super) fn refuse(&mut self, fault: Fault) {
         (self.work, self.asked) = (Work::One(One::Has(Box::new(Reply::Fault(fault)))), None);
-    }
-
-    /// Makes its requests one atomic request, where the layout allows that and asks for it.
-    pub(super) fn fit_to(&mut self, layout: &Layout) {
-        if let [Request { op: Op::Explain { key }, .. }] = self.requests() {
-            self.explains_parts = layout.is_convergent(key.bucket);
-        }
-        let Work::Many(many) = &mut self.work else { return };
-        many.partitions = layout.partitions;
-        let has_primary = layout.mode() == Mode::PrimarySecondary;
-        let keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
-        let has_one_log =
-            has_primary || keys.clone().all(|it| layout.is_single_partition(it.bucket));
-        if keys.clone().next().is_some_and(|key| layout.is_convergent(key.bucket)) {
-            return;
-        }
-        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
-        let first = partitions.next();
-        if has_one_log || many.is_isolated() && partitions.all(|other| Some(other) == first) {
-            many.make_strict(layout);
-            self.read_as_snapshot();
-            self.delete_as_batch();
-        }
-    }
-
-    /// Makes its deletes of several keys one request. The keys must lie in one partition.
-    fn delete_as_batch(&mut self) {
-        let key = |request: &Request| {
-            request.op.key().filter(|_| matches!(request.op, Op::Delete { .. })).cloned()
-        };
-        let keys: Option<Vec<Key>> = self.requests().iter().map(key).collect();
-        if let ([first, _, ..], Some(keys)) = (self.requests(), keys) {
-            let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
-            self.work = Work::One(One::Asks(Box::new(Request { op, ..first.clone() })));
-        }
-    }
-
-    /// Makes its reads of several keys one request, which sees them at one instant. The keys must
-    /// lie in one partition. Reads at level `one` stay local, except in a transaction.
-    fn read_as_snapshot(&mut self) {
-        let Work::Many(many) = &mut self.work else { return };
-        let requests = many.requests.as_slice();
-        let key = |request: &Request| {
-            let is_local = request.level == Consistency::One && !many.is_isolated();
-            request.op.key().filter(|_| matches!(request.op, Op::Get { .. }) && !is_local).cloned()
-        };
-        let keys: Option<Vec<Key>> = requests.iter().map(key).collect();
-        if let ([first, _, ..], Some(keys)) = (requests, keys) {
-            let op = Op::Conditional(Box::new(Command::GetMany { keys }));
-            many.requests = vec![Request { op, ..first.clone() }].into_iter();
-            many.is_snapshot = true;
-        }
     }
 
     /// Sets the request id of the call's writes.
@@ -535,7 +487,7 @@ impl Call {
                     return reply_bytes(&given);
                 }
                 let given = if self.is_interrupted { interrupted(given) } else { given };
-                match Many::after_explain(given, self.explains_parts) {
+                match self.explain.after(given) {
                     Ok(many) => self.work = Work::Many(many),
                     Err(given) => *one = One::Has(given),
                 }
@@ -777,35 +729,6 @@ impl Many {
         }
     }
 
-    /// Whether its reads must see one instant if their keys share a partition.
-    fn is_isolated(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
-    }
-
-    /// A transaction that reads one key needs no log. At `quorum` it still must not show a write
-    /// that a later read misses.
-    fn make_strict(&mut self, layout: &Layout) {
-        if self.is_isolated()
-            && let [read] = self.requests.as_mut_slice()
-            && layout.buckets.apply_policy(read).is_ok()
-            && (read.level, read.r) == (Consistency::Quorum, None)
-        {
-            read.level = Consistency::Strict;
-        }
-    }
-
-    /// Follows an EXPLAIN with a read if the key may be a collection: the log wrote it, or it
-    /// `has_parts`. Any other reply is handed back.
-    fn after_explain(reply: Box<Reply>, has_parts: bool) -> Result<Box<Self>, Box<Reply>> {
-        let Reply::Explained(explained) = &*reply else { return Err(reply) };
-        if !has_parts && !explained.versions().iter().any(|version| version.dot.actor.is_log()) {
-            return Err(reply);
-        }
-        let get = Request::new(Op::Get { key: explained.key.clone() });
-        let requests = vec![Request { level: Consistency::One, ..get }];
-        Ok(Box::new(Self { sent: 1, ..Self::new(requests, vec![Some(*reply), None], 1) }))
-    }
-
     fn on_reply(&mut self, slot: u32, mut reply: Reply) -> usize {
         let freed_bytes = self.reduce_to_length(&mut reply);
         let place = usize::try_from(slot).ok().and_then(|slot| self.replies.get_mut(slot));
@@ -839,19 +762,6 @@ impl Many {
             .map(|reply| reply.expect("a ready call has all of its replies"))
             .collect()
     }
-}
-
-/// The explanation among the replies to an EXPLAIN, with what a read has found of its key.
-pub(super) fn explanation(replies: &[Reply]) -> Option<(&Explained, Contents)> {
-    let [Reply::Explained(explained), read] = replies else { return None };
-    let Reply::Read(read) = read else { return Some((explained, Contents::default())) };
-    let merged = read.siblings.first().filter(|entry| is_merged(entry));
-    let entry = merged.or_else(|| {
-        let winner = explained.versions().into_iter().find(|it| it.fate == Fate::Shown)?;
-        read.siblings.iter().find(|entry| entry.dot == winner.dot)
-    });
-    let members = entry.and_then(|entry| Some((Kind::of(entry), collection::length(entry)?)));
-    Some((explained, Contents { members, is_merged: merged.is_some() }))
 }
 
 impl Walk {

@@ -9,8 +9,8 @@
 
 use std::vec;
 
-use super::Replies;
 use super::witness::Asked;
+use super::{Call, Replies};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
@@ -100,6 +100,26 @@ impl<'a> Shown<'a> {
     }
 }
 
+impl Call {
+    /// Whether its answer may take a second step.
+    pub(in crate::wire) fn may_read_pages(&self) -> bool {
+        self.transaction().is_some() || self.answer.shown().is_some()
+    }
+
+    /// Whether its transaction must go on to the leader after this reply for its only key.
+    pub(in crate::wire) fn needs_pages(&self, reply: &Reply) -> bool {
+        let (Some(transaction), Reply::Read(read)) = (self.transaction(), reply) else {
+            return false;
+        };
+        Shown::winners(&[]).finds_head(reply) && !are_heads_enough(transaction, &[read])
+    }
+}
+
+/// Whether a transaction can do without pages, as LLEN can. That does not depend on the clock.
+fn are_heads_enough(transaction: &Transaction, reads: &[&Read]) -> bool {
+    eval::run_on_reads(transaction, reads, Now { mono: Mono(0), unix_ms: 0 }) != Err(Stop::Cold)
+}
+
 impl PageReads {
     /// For a transaction that only reads and has found a head, in a ring of so many partitions.
     pub(in crate::wire) fn of_transaction(
@@ -116,11 +136,7 @@ impl PageReads {
         {
             return Self::new(replies, vec![Command::Transaction(transaction)], Vec::new());
         }
-        // The clock is not needed to see whether the heads are enough, as they are for LLEN.
-        let now = Now { mono: Mono(0), unix_ms: 0 };
-        let reads = replies.reads().ok();
-        let result = reads.map(|reads| eval::run_on_reads(&transaction, &reads, now));
-        if result != Some(Err(Stop::Cold)) {
+        if replies.reads().ok().is_none_or(|reads| are_heads_enough(&transaction, &reads)) {
             let evaluation = Some(Evaluation::Here(transaction));
             Self { evaluation, ..Self::new(replies, Vec::new(), Vec::new()) }
         } else if transaction.spans(partitions) {

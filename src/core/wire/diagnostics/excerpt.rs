@@ -17,7 +17,7 @@ const WORD_BYTES_MAX: usize = 128;
 /// Room for a typical command, so that it takes one allocation.
 const TYPICAL_BYTES: usize = 192;
 /// The commands whose arguments may be secret.
-const SECRET: [Control; 3] = [Control::Auth, Control::Hello, Control::KvSession];
+pub(super) const SECRET: [Control; 3] = [Control::Auth, Control::Hello, Control::KvSession];
 
 #[derive(Debug, Default)]
 pub(in crate::wire) enum Excerpt {

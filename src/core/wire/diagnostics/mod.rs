@@ -2,6 +2,7 @@
 //! log, and the samples behind `peerage top`. All protocols pass through the two hooks here.
 
 mod excerpt;
+pub(super) mod monitor;
 mod sampler;
 mod slow_log;
 mod waits;
@@ -27,6 +28,7 @@ pub(super) use waits::{Timeline, Work};
 pub(super) struct Activity {
     pub(super) keys: Sampler<KeyUse>,
     pub(super) clients: Sampler<Sender>,
+    pub(super) monitors: monitor::Monitors,
 }
 
 /// One key of one command.

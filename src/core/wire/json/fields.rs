@@ -96,10 +96,11 @@ pub(super) enum Field {
     MayRepeat,
     Inspect,
     Cancel,
+    Unordered,
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 73] = [
+const FIELDS: [(Field, &str); 74] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -173,6 +174,7 @@ const FIELDS: [(Field, &str); 73] = [
     (Field::MayRepeat, "may_repeat"),
     (Field::Inspect, "inspect"),
     (Field::Cancel, "cancel"),
+    (Field::Unordered, "unordered"),
 ];
 
 /// The fields of one object, as unparsed JSON.

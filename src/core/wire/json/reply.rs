@@ -8,6 +8,7 @@
 
 mod changes;
 mod conditional;
+mod ledger;
 mod parts;
 mod siblings;
 mod snapshot;
@@ -86,8 +87,9 @@ pub(super) enum Body {
     PageWithSiblings,
     Changes,
     Part,
-    /// The id of a snapshot.
+    /// The id of a snapshot, or those of several.
     Snapshot,
+    Ledger,
     /// What keys held when a snapshot was opened.
     FormerValues,
     Explain,
@@ -246,6 +248,7 @@ impl Writer<'_> {
             | Body::Sizes
             | Body::Part
             | Body::Snapshot
+            | Body::Ledger
             | Body::FormerValues
             | Body::Explain
             | Body::Verified { .. }
@@ -266,6 +269,8 @@ impl Writer<'_> {
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
+            (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
+            (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
             (Body::Set { previous }, Reply::Written(written)) => {
@@ -526,7 +531,8 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn explained(&mut self, explained: &Explained, Contents { members, is_merged }: Contents) {
+    fn explained(&mut self, explained: &Explained, contents: Contents) {
+        let Contents { members, is_merged, intent } = contents;
         self.base64 |= !is_text(&explained.key.bytes);
         self.raw(r#"{"ok":true,"key":"#);
         self.bytes(&explained.key.bytes);
@@ -554,6 +560,16 @@ impl Writer<'_> {
             put_string(self.out, kind.name());
             self.raw(r#","length":"#);
             put_length(self.out, length);
+        }
+        if let Some(fields) = intent {
+            self.raw(r#","intent":{"#);
+            for (index, (name, number)) in fields.into_iter().enumerate() {
+                self.comma(index);
+                put_string(self.out, name);
+                self.raw(":");
+                put_decimal(self.out, number);
+            }
+            self.raw("}");
         }
         self.close();
     }

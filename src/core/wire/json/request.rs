@@ -3,6 +3,7 @@
 mod changes;
 mod collection;
 mod conditional;
+mod ledger;
 mod parts;
 mod snapshot;
 
@@ -40,7 +41,7 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 22] = [
+const READS: [&str; 28] = [
     "GET",
     "CHANGES",
     "GET_PART",
@@ -49,6 +50,12 @@ const READS: [&str; 22] = [
     "SNAPSHOT_CHANGES",
     "SNAPSHOT_PART",
     "SNAPSHOT_CLOSE",
+    "SNAPSHOT_JOIN",
+    "SNAPSHOT_ALIGN",
+    "SNAPSHOT_CONFIRM",
+    "SNAPSHOT_UNCHANGED",
+    "LEDGER",
+    "LEDGER_COUNT",
     "TTL",
     "MGET",
     "KEYS",
@@ -135,6 +142,7 @@ pub(super) fn parse(
     if let Err(fault) = call.confine(&parser.session.access) {
         call = super::refuse(fault);
     }
+    call.waives_order = fields.raw(Field::Unordered) == Some("true");
     call.command = CommandId::of_json(&name);
     call.excerpt = if call.is_blocking() {
         Excerpt::Blocking
@@ -211,12 +219,23 @@ impl<'a> Parser<'a> {
         if let Some(call) = self.conditional(&command)? {
             return Ok(call);
         }
-        match command.as_str() {
+        if is_search || command == "INDEX_REBUILD" {
+            return self.search(&command);
+        }
+        self.by_name(&command, name)
+    }
+
+    /// Parses a command that the client may send. `name` is how the client spelled it.
+    fn by_name(&mut self, command: &str, name: &str) -> Result<Call, Fault> {
+        match command {
             "SET" => self.set(),
             "GET" => self.get(),
             "GET_PART" => self.get_part(),
             "SNAPSHOT_KEY" | "SNAPSHOT_PARTITION" | "SNAPSHOT_CHANGES" | "SNAPSHOT_PART"
-            | "SNAPSHOT_CLOSE" => self.snapshot(&command),
+            | "SNAPSHOT_CLOSE" | "SNAPSHOT_JOIN" => self.snapshot(command),
+            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" => self.cut(command),
+            "LEDGER" => self.ledger(),
+            "LEDGER_COUNT" => self.ledger_count(),
             "SET_PART" => self.set_part(),
             "DELETE" => self.delete(),
             "EXPIRE" => self.expire(),
@@ -246,7 +265,6 @@ impl<'a> Parser<'a> {
             "BUCKET_REMOVE" => self.remove_bucket(),
             "BUCKET_CONVERT" => self.convert_bucket(),
             "SET_REDIS_MODE" => self.set_redis_mode(),
-            _ if is_search || command == "INDEX_REBUILD" => self.search(&command),
             name if control::COMMANDS.contains(&name) => {
                 let call = ControlCall::parse(name, self.line, self.fields.timeout_ms()?)?;
                 Ok(self.immediate(Body::Control(Box::new(call))))

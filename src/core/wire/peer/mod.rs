@@ -31,6 +31,7 @@
 //! | 10 | compressed frames, at most 16 MiB | `compression.rs` |
 //! | 11 | locations | postcard: node ids, each with `IP:PORT` as text |
 //! | 13 | usage | postcard: a request, or keys, memory, disk and request counters |
+//! | 14 | advertisement, from version 5 on | postcard: optional ports, and the state of Sentinel |
 //! | 17 | published | postcard: a shard's count of broadcasts with messages |
 //! | 19 | a shard's message without a kind of its own | postcard |
 //! | 20, 21 | a forwarded write, its reply | `value.rs` |
@@ -41,6 +42,7 @@
 //! A link uses the highest version that both sides speak. `golden_v1.txt` holds the bytes of
 //! version 1, and a test compares the code with them.
 
+mod advertisement;
 mod bundle;
 mod compression;
 mod conditions;
@@ -61,6 +63,7 @@ pub use crate::legacy::level_of_message;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::{cluster, legacy};
+pub use advertisement::{encode_advertisement, take_advertisement};
 pub use bundle::{Bundler, bundle_len, take_bundle};
 pub use compression::{compress, is_compressed, take_compressed};
 pub use conditions::{encode_conditions, take_conditions};
@@ -175,6 +178,7 @@ mod kind {
     pub(super) const COMPRESSED: u8 = 10;
     pub(super) const LOCATIONS: u8 = 11;
     pub(super) const USAGE: u8 = 13;
+    pub(super) const ADVERTISEMENT: u8 = 14;
     pub(super) const PUBLISHED: u8 = 17;
     pub(super) const SHARD: u8 = 19;
     pub(super) const FORWARD: u8 = 20;

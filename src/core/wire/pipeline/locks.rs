@@ -2,9 +2,11 @@
 //!
 //! | call | waits for earlier |
 //! | --- | --- |
-//! | a read of named keys | writes of those keys |
+//! | a read of named keys | reads and writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a script | calls on any key of its partition, and later ones wait for it |
+//! | a script that is new, spans partitions, or follows one that did | all; later ones wait |
+//! | any call in a linearizable bucket | such calls, and whatever a write would wait for |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
 //! | a write without keys (bucket change, FLUSHDB), BLPOP | all calls, and later ones wait |
 //!
@@ -19,14 +21,19 @@ use smallvec::SmallVec;
 use crate::api::{Command, Expiry, Op, Request};
 use crate::hash::{PartitionId, Token};
 
-/// Transactions with a PUBLISH all lock this token, so that their messages keep their order.
-const MESSAGES: Token = Token(0);
+/// The calls that keep their order whatever their keys all lock this token: transactions with a
+/// PUBLISH, and calls in linearizable buckets.
+const SEQUENCE: Token = Token(0);
+/// The most keys that are read without locks, which bounds the cost of adding one.
+const UNLOCKED_KEYS_MAX: usize = 2_048;
 
 /// How a lock is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mode {
     /// Shared with other reads.
     Read,
+    /// A read that shares its keys with nobody, because a later read could overtake it.
+    SerialRead,
     /// Shared with other writes of this mode, which cannot overtake one another.
     SharedWrite,
     /// Shared with nobody.
@@ -38,7 +45,7 @@ pub(super) enum Mode {
 pub(super) struct Footprint {
     mode: Mode,
     /// Its keys, each once; none = it may touch any key.
-    tokens: SmallVec<[Token; 1]>,
+    tokens: SmallVec<[Token; 2]>,
     /// Whether it may use any key in the partition of its keys.
     has_script: bool,
     /// The size of the ring, if it locks its partitions.
@@ -75,7 +82,7 @@ struct Lock {
 impl Mode {
     /// Whether two calls may hold one lock in these modes at the same time.
     pub(super) fn is_compatible(self, other: Self) -> bool {
-        self == other && self != Self::Write
+        self == other && matches!(self, Self::Read | Self::SharedWrite)
     }
 }
 
@@ -90,7 +97,7 @@ impl Footprint {
             _ if requests.iter().any(|request| request.op.is_write()) => Mode::Write,
             _ => Mode::Read,
         };
-        let mut tokens = SmallVec::<[Token; 1]>::new();
+        let mut tokens = SmallVec::<[Token; 2]>::new();
         for request in requests {
             if let Op::Batch { items, .. } = &request.op {
                 tokens.extend(items.iter().map(|item| item.key.token));
@@ -101,7 +108,7 @@ impl Footprint {
             {
                 tokens.extend(command.keys().map(|key| key.token));
                 if matches!(&**command, Command::Transaction(it) if it.has_publish) {
-                    tokens.push(MESSAGES);
+                    tokens.push(SEQUENCE);
                 }
             } else {
                 return Self { mode, ..Self::everything() };
@@ -117,6 +124,21 @@ impl Footprint {
     /// The footprint of a call that may write any key.
     pub(super) fn everything() -> Self {
         Self { mode: Mode::Write, tokens: SmallVec::new(), has_script: false, partitions: None }
+    }
+
+    /// Makes a read of named keys take turns with the other reads of those keys.
+    pub(super) fn serialize_reads(&mut self) {
+        if self.mode == Mode::Read && !self.tokens.is_empty() {
+            self.mode = Mode::SerialRead;
+        }
+    }
+
+    /// Makes it take turns with all other calls of the sequence.
+    pub(super) fn join_sequence(&mut self) {
+        self.mode = Mode::Write;
+        if self.tokens.first().is_some_and(|&first| first != SEQUENCE) {
+            self.tokens.insert(0, SEQUENCE);
+        }
     }
 
     pub(super) fn has_script(&self) -> bool {
@@ -135,9 +157,9 @@ impl Footprint {
     /// The locks that it needs.
     fn locks(&self) -> impl Iterator<Item = (Resource, Mode)> + '_ {
         let wide: &[(Resource, Mode)] = match (self.tokens.is_empty(), self.mode) {
-            (false, Mode::Read) => &[(Resource::NamedReads, Mode::Read)],
+            (false, Mode::Read | Mode::SerialRead) => &[(Resource::NamedReads, Mode::Read)],
             (false, Mode::SharedWrite | Mode::Write) => &[(Resource::AllKeys, Mode::SharedWrite)],
-            (true, Mode::Read) => &[(Resource::AllKeys, Mode::Read)],
+            (true, Mode::Read | Mode::SerialRead) => &[(Resource::AllKeys, Mode::Read)],
             (true, Mode::SharedWrite | Mode::Write) => {
                 &[(Resource::AllKeys, Mode::Write), (Resource::NamedReads, Mode::Write)]
             }
@@ -208,6 +230,13 @@ impl LockTable {
         granted
     }
 
+    /// Whether a call waits for one of these keys.
+    pub(super) fn is_awaited(&self, footprint: &Footprint) -> bool {
+        let mut locks =
+            footprint.tokens.iter().filter_map(|&it| self.locks.get(&Resource::Key(it)));
+        locks.any(|lock| !lock.waiters.is_empty())
+    }
+
     /// The waiting calls that conflict with the holder of these locks.
     pub(super) fn conflicting_waiters(&self, footprint: &Footprint) -> Vec<u64> {
         let mut conflicting = Vec::new();
@@ -217,6 +246,32 @@ impl LockTable {
             conflicting.extend(waiters.map(|(number, _)| *number));
         }
         conflicting
+    }
+}
+
+/// The keys of the serial reads that run without locks, in ascending order.
+#[derive(Debug, Default)]
+pub(super) struct ReadKeys(Vec<Token>);
+
+impl ReadKeys {
+    /// Adds the keys of a read, and returns whether all were new. If not, it must be cleared.
+    pub(super) fn add(&mut self, footprint: &Footprint) -> bool {
+        self.0.len() + footprint.tokens.len() <= UNLOCKED_KEYS_MAX
+            && footprint.tokens.iter().all(|token| {
+                self.0.binary_search(token).map_err(|index| self.0.insert(index, *token)).is_err()
+            })
+    }
+
+    pub(super) fn remove(&mut self, footprint: &Footprint) {
+        for token in &footprint.tokens {
+            if let Ok(index) = self.0.binary_search(token) {
+                self.0.remove(index);
+            }
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! A call starts when every earlier call that conflicts with it has ended; all other calls run
 //! concurrently. `locks` derives the conflicts from the requests alone, so a new command is ordered
-//! without code of its own. Calls that wait only for each other may share a commit (`runs`). The
-//! server and the simulator both drive this type.
+//! without code of its own. Calls that wait only for each other may share a commit (`runs`) or
+//! their reads (`reads`). The server and the simulator both drive this type.
 //!
 //! Invariants: answers leave in the order of the calls. The oldest call never waits for another, so
 //! a pipeline cannot deadlock. A write that ends with an unknown outcome may still be applied, so
@@ -12,6 +12,7 @@
 
 mod admission;
 mod locks;
+mod reads;
 mod runs;
 #[cfg(test)]
 mod tests;
@@ -22,12 +23,13 @@ use super::call::sharing::Share;
 use super::call::{Call, reply_bytes};
 use super::{ClientsCall, ControlCall, Demand};
 use crate::api::{self, Fault, Outcome, Reply, Request};
-use crate::cluster::View;
+use crate::cluster::{Layout, View};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 pub use admission::Admitted;
-use locks::{Footprint, LockTable, Mode};
+use locks::{Footprint, LockTable, Mode, ReadKeys};
+use reads::{Group, Grouping};
 
 /// The memory for each key of a call, in bytes: mostly its request and its reply.
 const KEY_BYTES: usize = 256;
@@ -48,10 +50,16 @@ pub struct Pipeline {
     runs: BTreeMap<u64, runs::Run>,
     /// Cleared once a run with a script was aborted, usually for a key that it did not declare.
     scripts_share: bool,
+    /// Set once a script has left the partition of its declared keys.
+    scripts_roam: bool,
     script_limit: runs::ScriptLimit,
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
     unlocked: Option<Mode>,
+    /// Shows that they do not conflict, if they are serial reads.
+    read_keys: ReadKeys,
+    /// The most calls in the next read group.
+    group_calls_max: usize,
     /// The size of the ring, from the first script on. Until then no call locks a partition.
     partitions: Option<u16>,
     /// The sum of [`Entry::held_bytes`] and [`Entry::queued_bytes`].
@@ -75,6 +83,7 @@ pub struct RequestSlot {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 struct Entry {
     call: Call,
     /// `None` = it has ended.
@@ -83,7 +92,12 @@ struct Entry {
     awaited_locks: usize,
     /// Set if it may be part of a run, and has had to wait or is waited for.
     share: Option<Share>,
-    /// Whether it was sent as part of a run.
+    /// The read group that it begins.
+    group: Option<Box<Group>>,
+    grouping: Grouping,
+    /// See [`Call::is_ordered`].
+    is_ordered: bool,
+    /// Whether it was sent as part of a run or a read group.
     is_in_run: bool,
     /// Whether it conflicts with an earlier write of unknown outcome.
     is_refused: bool,
@@ -96,6 +110,13 @@ struct Entry {
 }
 
 impl Pipeline {
+    /// Fits a call that runs without a pipeline to the layout.
+    pub fn fit_alone(call: &mut Call, view: &View) {
+        if let Some(layout) = view.layout.as_deref().filter(|_| !call.is_ready()) {
+            call.fit_to(layout);
+        }
+    }
+
     /// An empty pipeline whose calls are numbered from `first`.
     pub fn new(first: u64) -> Self {
         Self {
@@ -106,8 +127,11 @@ impl Pipeline {
             locks: LockTable::default(),
             runs: BTreeMap::new(),
             scripts_share: true,
+            scripts_roam: false,
             script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
+            read_keys: ReadKeys::default(),
+            group_calls_max: reads::FIRST_GROUP_CALLS,
             partitions: None,
             held_bytes: 0,
             throttled: None,
@@ -137,28 +161,8 @@ impl Pipeline {
             // It needs no shard, and its answer may repeat what was sent.
             entry.held_bytes = decoded_bytes;
         } else {
-            let has_primary = layout.is_some_and(|it| it.mode() == api::Mode::PrimarySecondary);
-            // Writes that wait for the leader of a log may be retried in any order.
-            let is_alone = layout.is_some_and(|layout| {
-                let bucket = || entry.call.requests().first()?.op.bucket();
-                layout.roles.len() == 1
-                    && !has_primary
-                    && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
-            });
-            let footprint = if entry.call.is_exclusive() {
-                Footprint::everything()
-            } else {
-                Footprint::of(entry.call.requests(), is_alone)
-            };
-            let footprint = match self.partitions {
-                Some(partitions) => footprint.with_partitions(partitions),
-                // The calls before the first script have locked no partition, so it waits for all.
-                None if footprint.has_script() => {
-                    self.partitions = layout.map(|layout| layout.partitions);
-                    Footprint::everything()
-                }
-                None => footprint,
-            };
+            entry.is_ordered = layout.is_some_and(|layout| entry.call.is_ordered(layout));
+            let footprint = self.footprint(&entry, layout);
             // Many requests take far more memory than the command that they came from.
             if entry.call.requests().len() > 2 {
                 entry.held_bytes = entry.call.requests().len() * KEY_BYTES;
@@ -173,13 +177,44 @@ impl Pipeline {
                 self.runnable.push_back(number);
             } else {
                 sometimes!("a pipelined command waited for an earlier one");
-                entry.share = entry.call.share(view);
+                entry.share = entry.call.share(view, entry.is_ordered);
                 self.share_first(view);
                 entry.queued_bytes = entry.call.requests().iter().map(|it| it.op.bytes()).sum();
             }
         }
         self.held_bytes += entry.held_bytes + entry.queued_bytes;
         self.calls.push_back(entry);
+    }
+
+    /// What a new call must lock.
+    fn footprint(&mut self, entry: &Entry, layout: Option<&Layout>) -> Footprint {
+        let (call, requests) = (&entry.call, entry.call.requests());
+        if call.is_exclusive() {
+            return Footprint::everything();
+        }
+        // Requests that wait for the leader of a log may be retried in any order.
+        let is_alone = layout.is_some_and(|layout| {
+            let bucket = || requests.first()?.op.bucket();
+            layout.roles.len() == 1
+                && layout.mode() != api::Mode::PrimarySecondary
+                && !bucket().is_some_and(|bucket| layout.is_linearizable(bucket))
+        });
+        let mut footprint = Footprint::of(requests, is_alone);
+        if entry.is_ordered {
+            footprint.join_sequence();
+        } else if layout.is_some() && (!is_alone || call.may_read_pages()) {
+            footprint.serialize_reads();
+        }
+        let roams = || self.scripts_roam || layout.is_some_and(|layout| call.roams(layout));
+        // The calls before the first script have locked no partition, so it waits for all.
+        if footprint.has_script() && (self.partitions.is_none() || roams()) {
+            self.partitions = layout.map(|layout| layout.partitions);
+            return Footprint::everything();
+        }
+        match self.partitions {
+            Some(partitions) => footprint.with_partitions(partitions),
+            None => footprint,
+        }
     }
 
     /// Appends a call whose writes are applied already, so that no later call need wait for it.
@@ -202,13 +237,24 @@ impl Pipeline {
     /// The request of the oldest runnable call, or of its run with at most so many scripts.
     fn next_runnable(&mut self, scripts_max: u64) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
-        if self.entry(number).share.is_some()
+        if self.unlocked.is_none() && self.entry(number).is_unsent() {
+            self.start_group(number);
+        }
+        let entry = self.entry(number);
+        if entry.share.is_some()
+            && entry.group.is_none()
             && let Some(request) = self.start_run(number, scripts_max)
         {
             self.runnable.pop_front();
             return Some((RequestSlot { call: number, slot: 0 }, request));
         }
-        let call = &mut self.entry(number).call;
+        let entry = self.entry(number);
+        let call = if let Some(group) = &mut entry.group {
+            &mut group.call
+        } else {
+            entry.grouping = Grouping::Started;
+            &mut entry.call
+        };
         let (slot, request) = call.next_request().expect("a runnable call has a request");
         if !call.has_request() {
             self.runnable.pop_front();
@@ -222,10 +268,15 @@ impl Pipeline {
         if number < self.first {
             return;
         }
+        self.scripts_roam |=
+            matches!(&*reply, Reply::Evaluated { result, .. } if result.has_roamed);
         let entry = self.entry(number);
         if entry.call.sets.is_some() {
             entry.call.on_reply(slot, reply);
             return;
+        }
+        if entry.group.is_some() {
+            return self.on_group_reply(number, slot, reply);
         }
         if entry.is_in_run {
             return self.end_run(number, *reply);
@@ -335,8 +386,17 @@ impl Pipeline {
 
     /// Requests the locks of a new call. Returns how many of them it must wait for.
     fn lock(&mut self, number: u64, footprint: &Footprint) -> usize {
-        let mode = footprint.mode();
-        let is_uniform = self.unlocked.is_some_and(|open| open.is_compatible(mode));
+        let mut mode = footprint.mode();
+        let mut is_uniform = self.unlocked.is_some_and(|open| open.is_compatible(mode));
+        if mode == Mode::SerialRead && (self.open == 0 || self.unlocked == Some(mode)) {
+            if self.open == 0 {
+                self.read_keys.clear();
+            }
+            is_uniform = self.read_keys.add(footprint);
+            if !is_uniform {
+                mode = Mode::Write;
+            }
+        }
         if self.open == 0 || is_uniform || planted(Bug::PipelineUnordered) {
             self.unlocked = Some(mode);
             return 0;
@@ -371,6 +431,9 @@ impl Pipeline {
         entry.call.timeline.ended_at = now;
         let (footprint, is_unknown) = (entry.footprint.take(), entry.is_unknown);
         let footprint = footprint.expect("a call ends once");
+        if self.unlocked == Some(Mode::SerialRead) {
+            self.read_keys.remove(&footprint);
+        }
         if self.unlocked.is_some() {
             return;
         }
@@ -406,12 +469,20 @@ impl Pipeline {
 }
 
 impl Entry {
+    /// Whether no request has been sent for it.
+    fn is_unsent(&self) -> bool {
+        self.grouping == Grouping::Possible && !self.is_in_run
+    }
+
     fn new(call: Call) -> Self {
         Self {
             call,
             footprint: None,
             awaited_locks: 0,
             share: None,
+            group: None,
+            grouping: Grouping::Possible,
+            is_ordered: false,
             is_in_run: false,
             is_refused: false,
             is_unknown: false,

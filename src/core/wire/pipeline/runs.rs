@@ -1,4 +1,4 @@
-//! Runs: calls of one partition that wait only for each other, sent to its log as one transaction.
+//! Runs: calls that wait only for each other, sent as one transaction.
 //!
 //! The calls keep their requests and their places in the queues of the locks. So after a refusal,
 //! which has applied nothing, they go on as if the run had never been tried, and each meets its own
@@ -10,7 +10,7 @@
 //!
 //! If the outcome of a run is unknown, so is that of every write in it, under one request id.
 //!
-//! A run may contain:
+//! In an ordinary bucket a run stays in one partition, and may contain:
 //!
 //! * writes of collections, integer counters, and `MULTI` without `WATCH`;
 //! * scripts of users without a scope, until such a run of that connection is aborted, as by an
@@ -21,21 +21,28 @@
 //!
 //! It never contains a key's last `SET`, a `GET` after its last write, or a command with a request
 //! id, a session or a convergent bucket.
+//!
+//! In a linearizable bucket every call waits for the one before it. There a run may span
+//! partitions, and contain any Redis command on keys that has no request id, session or `WATCH`. Of
+//! newline-JSON it takes plain `SET`s of different keys in one partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::locks::Chain;
+use super::reads::Grouping;
 use super::{Entry, Pipeline, behind_unknown_write};
 use crate::api::transaction::Impact;
-use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request};
+use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request, Written};
+use crate::causality::Dot;
 use crate::cluster::View;
+use crate::hash::PartitionId;
 use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::transaction::Builder;
 use crate::redis::{Evaluated, Value, run_too_long};
 use crate::wire::call::reply_bytes;
-use crate::wire::call::sharing::{Role, Share};
+use crate::wire::call::sharing::{Role, Share, Target, versioned_reply};
 
 /// After a run has passed a limit, its calls try runs that are so many times shorter.
 const SHRINKING: usize = 4;
@@ -64,13 +71,17 @@ impl ScriptLimit {
 }
 
 impl Pipeline {
-    /// Whether the only request to submit is a write that the next call may join in a run. Calls
+    /// Whether the only request to submit is one that the next call may join in a run. Calls
     /// that have already arrived should then be pushed first, which saves a commit.
     pub fn may_extend_run(&self) -> bool {
-        let first = self.calls.front().and_then(|entry| entry.call.transaction());
-        first.is_some_and(|it| it.impact != Impact::Reads && !it.has_script && it.wait.is_none())
+        let writes = |entry: &Entry| {
+            let own = entry.call.transaction();
+            own.is_some_and(|it| it.impact != Impact::Reads && !it.has_script && it.wait.is_none())
+        };
+        let may_join = |entry: &Entry| entry.share.is_some() || entry.is_ordered;
+        self.calls.front().is_some_and(|it| it.is_ordered && it.is_unsent() || writes(it))
             && self.runnable == [self.first]
-            && (self.calls.len() == 1 || self.calls.back().is_some_and(|it| it.share.is_some()))
+            && (self.calls.len() == 1 || self.calls.back().is_some_and(may_join))
             && self.calls.len() < RUN_COMMANDS_MAX
             && self.held_bytes < RUN_BYTES_MAX
     }
@@ -79,7 +90,7 @@ impl Pipeline {
     pub(super) fn share_first(&mut self, view: &View) {
         if self.calls.len() == 1 && self.may_extend_run() {
             let first = self.entry(self.first);
-            first.share = first.call.share(view);
+            first.share = first.call.share(view, first.is_ordered);
         }
     }
 
@@ -88,12 +99,19 @@ impl Pipeline {
         let share = self.entry(first).share?;
         let scripts_max = scripts_max.min(self.script_limit.for_next_run());
         let mut run = self.chain_from(first, share, scripts_max);
-        run.truncate(self.first_to_stay_plain(&run).unwrap_or(run.len()));
+        let end = match share.role {
+            Role::VersionedSet => self.first_repeated_key(&run),
+            _ if self.peek(first).is_ordered => None,
+            Role::Get | Role::Set | Role::Read | Role::PageRead | Role::Write | Role::Script => {
+                self.first_to_stay_plain(&run)
+            }
+        };
+        run.truncate(end.unwrap_or(run.len()));
         if run.len() < 2 {
             self.entry(first).share = None;
             return None;
         }
-        let (bucket, _, level) = share.target;
+        let Target { bucket, level, chosen_timeout_ms, .. } = share.target;
         let mut transaction = Builder::new(bucket).into_single(usize::MAX);
         for &(number, _) in &run {
             let entry = self.entry(number);
@@ -103,7 +121,9 @@ impl Pipeline {
         transaction.keys.sort_unstable();
         transaction.keys.dedup();
         self.runs.insert(first, run);
-        let request = Request::new(Op::Conditional(Box::new(Command::Transaction(transaction))));
+        let mut request =
+            Request::new(Op::Conditional(Box::new(Command::Transaction(transaction))));
+        request.set_timeout(chosen_timeout_ms, request.left_ms);
         let (by_policy, level) = (level.is_none(), level.unwrap_or_default());
         Some(Box::new(Request { level, by_policy, context: false, ..request }))
     }
@@ -112,11 +132,13 @@ impl Pipeline {
     fn chain_from(&self, first: u64, terms: Share, scripts_max: u64) -> Run {
         let (mut chain, mut run, mut next) = (Chain::default(), Run::new(), Some(first));
         let (mut commands, mut bytes, mut scripts) = (0, 0, 0);
+        let needs_pages = self.peek(first).grouping == Grouping::NeedsPages;
         while let Some(number) = next {
             let entry = self.peek(number);
             if let (Some(share), Some(footprint)) = (entry.share, &entry.footprint)
                 && share.target == terms.target
                 && (share.role != Role::Script || self.scripts_share)
+                && (share.role != Role::PageRead || needs_pages)
                 && !entry.is_refused
                 && !entry.is_in_run
                 && chain.add(&self.locks, number, footprint)
@@ -134,6 +156,13 @@ impl Pipeline {
         run
     }
 
+    /// Finds the first call with the key of an earlier one. A run gives each key only one version.
+    fn first_repeated_key(&self, run: &Run) -> Option<usize> {
+        let mut keys = BTreeSet::new();
+        run.iter()
+            .position(|&(it, _)| !self.peek(it).call.shared_keys().all(|key| keys.insert(key)))
+    }
+
     /// Finds the first call whose own request does something that the log does not.
     ///
     /// A plain SET has a new timestamp, by which it beats a hint of an older value; so each key's
@@ -146,11 +175,11 @@ impl Pipeline {
                 let stays_plain = match role {
                     Role::Get => !written.contains_key(key),
                     Role::Set => written.insert(key, true) != Some(true),
-                    Role::Write => {
+                    Role::Write | Role::VersionedSet => {
                         written.entry(key).or_default();
                         false
                     }
-                    Role::Read | Role::Script => false,
+                    Role::Read | Role::PageRead | Role::Script => false,
                 };
                 found = stays_plain.then_some(index).or(found);
             }
@@ -167,7 +196,7 @@ impl Pipeline {
                 return self.make_runnable(first);
             }
             for (number, role) in run {
-                let is_write = !matches!(role, Role::Get | Role::Read);
+                let is_write = !matches!(role, Role::Get | Role::Read | Role::PageRead);
                 self.entry(number).is_unknown = is_write;
                 let fault = if is_write { fault.clone() } else { behind_unknown_write() };
                 self.end_member(number, Reply::Fault(fault));
@@ -178,6 +207,9 @@ impl Pipeline {
         let Reply::Evaluated { result, written } = reply else {
             unreachable!("a transaction is answered by its result or a fault");
         };
+        if let [(_, Role::VersionedSet), ..] = run[..] {
+            return self.end_sets(&run, &result.events, &written.expect("a SET writes"));
+        }
         let Value::Array(values) = result.value else { unreachable!("a run has several results") };
         let mut values = values.into_iter();
         for (number, _) in run {
@@ -187,6 +219,18 @@ impl Pipeline {
             };
             let result = Box::new(Evaluated::of(value));
             self.end_member(number, Reply::Evaluated { result, written: written.clone() });
+        }
+    }
+
+    /// Ends a run of [`Role::VersionedSet`], whose events are in the order of their keys.
+    fn end_sets(&mut self, run: &Run, events: &[(PartitionId, Dot)], written: &Written) {
+        let keys = run.iter().flat_map(|&(number, _)| self.peek(number).call.shared_keys());
+        let keys: Vec<_> = keys.cloned().collect();
+        let mut sorted = keys.clone();
+        sorted.sort_unstable();
+        for (&(number, _), key) in run.iter().zip(&keys) {
+            let event = events.get(sorted.partition_point(|other| other < key));
+            self.end_member(number, versioned_reply(*event.expect("each SET writes"), written));
         }
     }
 
@@ -219,7 +263,7 @@ impl Pipeline {
         }
     }
 
-    fn peek(&self, number: u64) -> &Entry {
+    pub(super) fn peek(&self, number: u64) -> &Entry {
         let index = usize::try_from(number - self.first).ok();
         index.and_then(|index| self.calls.get(index)).expect("a call with locks has not ended")
     }

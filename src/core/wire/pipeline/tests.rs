@@ -166,6 +166,48 @@ fn a_write_that_has_not_been_submitted_begins_the_run_of_those_behind_it() {
     assert_eq!(driver.pipeline.runs[&0].len(), 3);
 }
 
+/// A driver at a single node of feature level 5.
+fn at_level_5(is_linearizable: bool) -> Driver {
+    let mut driver = on_single_node();
+    let layout = Arc::make_mut(driver.view.layout.as_mut().unwrap());
+    layout.feature_level = 5;
+    layout.extension.linearizable.extend(is_linearizable.then(|| Key::plain("").bucket));
+    driver.connection.use_view(&driver.view);
+    driver
+}
+
+#[test]
+fn a_linearizable_bucket_sends_a_pipeline_as_one_run_and_after_a_refusal_one_by_one() {
+    let commands = "SET a 1 NX|MGET b c|HSET d f 1|DEL e f|SUNION g h|MSET i 1 j 2|GETDEL k";
+    let mut driver = at_level_5(true);
+    driver.send(commands);
+    assert_eq!(driver.running(), [0]);
+    assert_eq!(driver.pipeline.runs[&0].len(), 7);
+    assert_eq!(at_level_5(true).waves(commands), [0, 0, 1, 2, 3, 4, 5, 6].map(|it| [it]));
+}
+
+#[test]
+fn newline_json_keeps_its_order_in_a_linearizable_bucket_unless_it_waives_that() {
+    let commands = r#"{"cmd":"DELETE","key":"a"}|{"cmd":"DELETE","key":"b"}"#;
+    assert_eq!(at_level_5(true).waves(commands), [[0], [1]]);
+    assert_eq!(at_level_5(true).waves(&commands.replace('}', r#","unordered":true}"#)), [[0, 1]]);
+}
+
+#[test]
+fn reads_of_one_key_take_turns_and_share_a_request() {
+    let mut driver = at_level_5(false);
+    driver.send("LINDEX a -1");
+    assert_eq!(driver.running(), [0]);
+    driver.send("LLEN b|LLEN a|TTL a|LLEN a");
+    assert_eq!(driver.running(), [0, 1]);
+    driver.end(0, &Fault::TimedOut);
+    assert_eq!((driver.running(), driver.in_flight.len()), (vec![1, 2], 2));
+    driver.end(1, &Fault::TimedOut);
+    driver.end(2, &Fault::TimedOut);
+    assert_eq!(std::iter::from_fn(|| driver.pipeline.pop_ready()).count(), 5);
+    assert_eq!(driver.pipeline.held_bytes(), 0);
+}
+
 #[test]
 fn blind_writes_of_one_key_run_together_on_a_single_node() {
     let waves = on_single_node().waves("SET a 1|SET a 2 EX 9|SET a 3 GET|SET a 4|SET a 5|GET a");

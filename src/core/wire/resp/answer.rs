@@ -6,12 +6,17 @@ use bytes::{Bytes, BytesMut};
 
 use super::admin::clients::ClientsCall;
 use super::admin::{cluster, config, describe, info, node, sentinel, slow_log};
+use super::modes::options::Enabling;
 use super::pubsub::Confirmation;
 use super::pubsub::broadcast::{self, Sums};
+use super::queued_info::QueuedInfo;
 use super::writer::Writer;
-use super::{Version, own, search, transaction};
+use super::{Version, own, own_slots, search, transaction};
+use crate::api::audience::{Audience, Dismissal};
 use crate::api::collection::Kind;
-use crate::api::{Consistency, Denial, Fault, Read, Rejection, Reply, Session, Written};
+use crate::api::{
+    Consistency, Denial, Fault, Port, Read, Rejection, Reply, RequestId, Session, Written,
+};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
@@ -49,6 +54,7 @@ pub(super) enum Body {
     Sentinel(Box<sentinel::Question>),
     ClientId,
     Clients(Box<ClientsCall>),
+    Tracking(Box<Enabling>),
     /// WAIT, which fails with fewer further copies than `required`. The decoder replaces it.
     Wait {
         required: i64,
@@ -119,6 +125,8 @@ pub(super) enum Body {
         /// Whether the decoder waits for it.
         resumes: bool,
     },
+    /// The same for a MULTI block with INFO.
+    WithInfo(Box<QueuedInfo>),
     /// `+OK` once the versions of these keys are known.
     Watched(Vec<Key>),
     Sums(Box<Sums>),
@@ -132,20 +140,32 @@ impl Answer {
         matches!(self.body, Evaluated { .. } | Value { .. } | Done | Result | Changed | Deleted)
     }
 
+    /// Whether its connection sends one of its scripts for the first time.
+    pub(in crate::wire) fn has_new_script(&self) -> bool {
+        matches!(self.body, Body::Evaluated { resumes: true })
+    }
+
     /// Makes it show the result of the evaluator.
     pub(in crate::wire) fn expect_evaluated(&mut self) {
-        if !matches!(self.body, Body::Evaluated { .. }) {
+        if !matches!(self.body, Body::Evaluated { .. } | Body::WithInfo(_)) {
             self.body = Body::Evaluated { resumes: false };
         }
     }
 
     /// Its query on the connections of the node, if it has one.
     pub(in crate::wire) fn clients(&self) -> Option<&ClientsCall> {
+        if let Body::Tracking(enabling) = &self.body {
+            return enabling.target.as_ref();
+        }
         if let Body::Clients(call) = &self.body { Some(call) } else { None }
     }
 
     pub(in crate::wire) fn clients_mut(&mut self) -> Option<&mut ClientsCall> {
-        if let Body::Clients(call) = &mut self.body { Some(call) } else { None }
+        let body = &mut self.body;
+        if let Body::Tracking(enabling) = body {
+            return enabling.target.as_mut();
+        }
+        if let Body::Clients(call) = body { Some(call) } else { None }
     }
 
     /// The values that it shows whatever their type is.
@@ -161,28 +181,44 @@ impl Answer {
 
 /// Appends the answer.
 pub(in crate::wire) fn encode(
-    answer: Answer,
-    replies: Replies,
+    mut answer: Answer,
+    mut replies: Replies,
     session: &mut Session,
     facts: &Facts<'_>,
     out: &mut BytesMut,
 ) {
+    if let Body::Sentinel(question) = &answer.body {
+        question.on_asked(&mut session.audience, facts);
+    }
+    if session.audience.dismissal == Some(Dismissal::WithoutReplies) {
+        return;
+    }
+    if session.audience.port == Some(Port::RedisCluster) {
+        own_slots::narrow(&mut answer.body, &mut replies, facts);
+    }
+    let start = out.len();
     let mut writer = Writer { out, version: answer.version };
     match replies {
         Replies::None if matches!(answer.body, Body::Session) => {
             let token = session.witnessed.as_ref().map(|witnessed| witnessed.encode());
             own::put_token(&mut writer, &token.unwrap_or_default());
         }
-        Replies::None => immediate(&mut writer, answer.body, facts),
+        Replies::None => immediate(&mut writer, answer.body, session.audience, facts),
         Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts),
         Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now),
+        Replies::Evaluated(value) if let Body::WithInfo(info) = &answer.body => {
+            info.put(&mut writer, &value, facts);
+        }
         Replies::Evaluated(value) => writer.value(&value),
         Replies::Walked(walked) => keys(&mut writer, &answer.body, *walked),
+    }
+    if let Some([b'-', error @ ..]) = out.get(start..) {
+        sentinel::on_error(error, session, facts);
     }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "`one` and `many` take the other half")]
-fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
+fn immediate(writer: &mut Writer<'_>, body: Body, audience: Audience, facts: &Facts<'_>) {
     match body {
         Body::Error(text) => writer.error(&text),
         Body::Refusal(fault) => put_fault(writer, &fault),
@@ -198,11 +234,14 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         }
         Body::Number(number) => writer.signed(number),
         Body::EmptyPage => put_page(writer, Token(0), iter::empty()),
-        Body::Hello => node::put_hello(writer, facts),
-        Body::Role => writer.value(&sentinel::role(facts)),
+        Body::Hello => node::put_hello(writer, audience.mode(), facts),
+        Body::Role => writer.value(&sentinel::role(audience, facts)),
+        Body::Sentinel(question) => writer.value(&question.answer(audience, facts)),
         Body::ClientId => writer.number(facts.connection),
         Body::Clients(call) => call.put(writer),
-        Body::Info(sections, bucket) => info::put_info(writer, (&sections, bucket), &[], facts),
+        Body::Info(sections, bucket) => {
+            info::put_info(writer, (&sections, bucket), &[], audience, facts);
+        }
         Body::WaitForFsync(wait) => writer.value(&wait.reply(facts.config.durability)),
         Body::Reset => writer.simple("RESET"),
         Body::Known(value) => writer.value(&value),
@@ -213,7 +252,7 @@ fn immediate(writer: &mut Writer<'_>, body: Body, facts: &Facts<'_>) {
         Body::Commands(commands) => describe::put_commands(writer, &commands),
         Body::Manual(commands) => describe::put_manual(writer, &commands),
         Body::Help(command) => writer.value(&command.help()),
-        Body::Map(map) => cluster::put(writer, map, facts),
+        Body::Map(map) => cluster::put(writer, map, audience.port, facts),
         Body::Consistency(level, bucket) => {
             writer.bulk(level.unwrap_or_else(|| facts.default_level(bucket)).name().as_bytes());
         }
@@ -240,11 +279,17 @@ fn one(
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections, bucket), _) => {
-            info::put_info(writer, (&sections, bucket), &broadcast::of(reply), facts);
+            let counts = broadcast::of(reply);
+            info::put_info(writer, (&sections, bucket), &counts, session.audience, facts);
         }
-        (Body::Evaluated { .. }, _) => transaction::put_evaluated(writer, reply),
+        (Body::WithInfo(info), Reply::Evaluated { result, .. }) => {
+            info.put(writer, &result.value, facts);
+        }
+        (Body::Evaluated { .. } | Body::WithInfo(_), _) => {
+            transaction::put_evaluated(writer, reply);
+        }
         (Body::Sums(sums), _) => sums.put(writer, reply),
-        (Body::Sentinel(question), _) => writer.value(&question.answer(reply, facts)),
+        (Body::Tracking(enabling), _) => enabling.put(writer, reply),
         (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
             config::put_unchanged(writer, it, fault, facts);
         }
@@ -400,6 +445,7 @@ pub(super) fn put_fault(writer: &mut Writer<'_>, fault: &Fault) {
 /// The error line for a fault: an upper-case prefix, then the description.
 pub(super) fn error_line(fault: &Fault) -> String {
     match fault {
+        Fault::OutcomeUnknown { request_id: RequestId(0), .. } => format!("UNKNOWN {fault}"),
         Fault::OutcomeUnknown { request_id, .. } => {
             format!("UNKNOWN request id {request_id}: {fault}")
         }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::admin::{describe, node, slow_log};
 use super::answer::Body;
 use super::plan::{Client, Planner, request_id};
-use super::pubsub::broadcast::check_flush_mode;
 use super::transaction::Transactions;
 use super::{own, search, wait};
 use crate::api::{Attempt, Session, databases};
@@ -31,6 +30,7 @@ impl Planner {
             Control::Discard => self.discard()?,
             Control::Watch => self.watch(arguments, session)?,
             Control::Unwatch => self.unwatch(),
+            Control::Monitor => self.monitor(),
             Control::Publish => self.publish(arguments, session)?,
             Control::Pubsub => self.pubsub(command, arguments, session)?,
             Control::Script => self.script(command, arguments, session)?,
@@ -64,7 +64,7 @@ impl Planner {
             Control::Command => self.immediate(describe::command(command, arguments)?),
             Control::Config => self.config(command, arguments, session)?,
             Control::Slowlog => self.immediate(slow_log::plan(command, arguments)?),
-            Control::Function => self.immediate(function(command, arguments)?),
+            Control::Function => self.function(command, arguments, session)?,
             Control::Ping => self.immediate(self.ping(arguments)?),
             Control::Select => self.change(|it| it.select(arguments, session))?,
             Control::Reset => self.change(|it| Ok(it.reset(session)))?,
@@ -73,11 +73,7 @@ impl Planner {
                 self.change(|it| node::hello(&mut it.client, &mut session.access, arguments))?
             }
             Control::Wait => self.immediate(wait::plan(arguments)?),
-            Control::Client => {
-                let body = node::client(&mut self.client, &session.access, command, arguments)?;
-                self.transactions.pause_for(&body);
-                self.immediate(body)
-            }
+            Control::Client => self.client(command, arguments, session)?,
             Control::Subscribe => {
                 self.change(|it| it.subscriptions.subscribe(command.name, arguments))?
             }
@@ -85,6 +81,21 @@ impl Planner {
                 self.change(|it| it.subscriptions.unsubscribe(command.name, arguments))?
             }
         })
+    }
+
+    fn client(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments<'_>,
+        session: &Session,
+    ) -> Result<Call, Refusal> {
+        let subcommand = describe::subcommand(command, arguments)?;
+        if let Some(call) = self.client_mode(subcommand, arguments, session)? {
+            return Ok(call);
+        }
+        let body = node::client(&mut self.client, &session.access, command, arguments)?;
+        self.transactions.pause_for(&body);
+        Ok(self.immediate(body))
     }
 
     /// Changes the connection, and answers in the protocol version that it has afterwards.
@@ -131,14 +142,6 @@ impl Planner {
         self.client.next_id = Some((request_id(arguments, 1)?, attempt(arguments)?));
         Ok(Body::Done)
     }
-}
-
-fn function(command: &'static Command, arguments: Arguments<'_>) -> Result<Body, Refusal> {
-    Ok(match describe::subcommand(command, arguments)? {
-        "flush" => check_flush_mode(arguments, 2).map(|()| Body::Done)?,
-        "list" => Body::Bulks(Vec::new()),
-        _ => Body::Help(command),
-    })
 }
 
 /// Parses whether `KV.ID` declares a first attempt or a possible retry.

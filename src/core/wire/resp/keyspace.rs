@@ -7,7 +7,7 @@ use super::answer::Body;
 use super::plan::{Planner, SHOWN_BYTES_MAX, plain, request};
 use super::pubsub::broadcast::check_flush_mode;
 use crate::api::collection::Kind;
-use crate::api::{Op, PlacedBucket, Request, Scan, Session, Variation, WriteContext};
+use crate::api::{Op, PlacedBucket, Port, Request, Scan, Session, Variation, WriteContext};
 use crate::hash::{BucketId, Key, Token, fold};
 use crate::limits::{KEYS_LIMIT_DEFAULT, PAGE_KEYS_MAX};
 use crate::redis::commands::Command;
@@ -75,11 +75,15 @@ impl Planner {
     }
 
     pub(super) fn size(&self, bucket: BucketId, session: &Session) -> Call {
+        let is_narrowed = session.audience.port == Some(Port::RedisCluster);
         if session.access.has_prefixes() {
-            let walk = walk(whole_bucket(bucket, Token(0)), None, session);
-            return Call::walk(walk, self.answer(Body::Counted));
+            let (wanted, body) =
+                if is_narrowed { (Some(usize::MAX), Body::Size) } else { (None, Body::Counted) };
+            let walk = walk(whole_bucket(bucket, Token(0)), wanted, session);
+            return Call::walk(walk, self.answer(body));
         }
-        self.one(request(Op::Count { bucket }, session), Body::Size)
+        let variation = is_narrowed.then_some(Variation::OwnSlots);
+        self.one(Request { variation, ..request(Op::Count { bucket }, session) }, Body::Size)
     }
 
     pub(super) fn cluster(

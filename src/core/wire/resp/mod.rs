@@ -6,10 +6,14 @@ mod admin;
 mod answer;
 mod control;
 mod decoder;
+mod functions;
 mod keyspace;
+mod modes;
 mod own;
+pub(super) mod own_slots;
 mod plan;
 mod pubsub;
+mod queued_info;
 mod redirect;
 mod scope;
 mod search;
@@ -18,7 +22,9 @@ mod transaction;
 mod wait;
 mod writer;
 
-pub use admin::clients::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound};
+pub use admin::clients::{
+    ClientAction, ClientAddress, ClientInfo, ClientQuery, ClientsCall, ClientsFound,
+};
 
 use super::call::{self, Call};
 use answer::Body;
@@ -28,6 +34,7 @@ pub use decoder::direct::Served;
 pub(super) use decoder::direct::Sets;
 pub use decoder::split::Part;
 pub(super) use decoder::split::Split;
+pub use modes::pushes::{ModeEvent, Stale};
 
 /// Which version of the protocol a connection has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

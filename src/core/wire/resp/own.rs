@@ -224,9 +224,9 @@ pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
 pub(super) fn put_explained(
     writer: &mut Writer<'_>,
     explained: &Explained,
-    Contents { members, is_merged }: Contents,
+    Contents { members, is_merged, intent }: Contents,
 ) {
-    writer.map(if members.is_some() { 9 } else { 7 });
+    writer.map(7 + 2 * usize::from(members.is_some()) + usize::from(intent.is_some()));
     writer.bulk(b"key");
     writer.bulk(&explained.key.bytes);
     put_number(writer, "slot", u64::from(explained.slot));
@@ -257,6 +257,13 @@ pub(super) fn put_explained(
     if let Some((kind, length)) = members {
         put_text(writer, "type", kind.name());
         put_number(writer, "length", check::length(length));
+    }
+    if let Some(fields) = intent {
+        writer.bulk(b"intent");
+        writer.map(fields.len());
+        for (name, number) in fields {
+            put_number(writer, name, number);
+        }
     }
 }
 

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::Version;
+use super::admin::sentinel;
 use super::answer::{Answer, Body};
+use super::modes::Modes;
 use super::pubsub::Subscriptions;
 use super::redirect::{self, Redirects};
 use super::transaction::Transactions;
@@ -14,7 +16,7 @@ use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::{self, Call};
 use crate::wire::check;
-use crate::wire::diagnostics::Excerpt;
+use crate::wire::diagnostics::{Excerpt, monitor};
 use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -33,6 +35,10 @@ pub(super) struct Planner {
     pub(super) transactions: Transactions,
     pub(super) subscriptions: Subscriptions,
     pub(super) redirects: Redirects,
+    pub(super) modes: Option<Box<Modes>>,
+    /// Whether the node has a monitor, and what that is to see of the last command.
+    pub(super) is_monitored: bool,
+    pub(super) monitored: Option<String>,
 }
 
 /// The settings that a client chose for its connection.
@@ -59,6 +65,9 @@ impl Planner {
             transactions,
             subscriptions,
             redirects: Redirects::default(),
+            modes: None,
+            is_monitored: false,
+            monitored: None,
         }
     }
 
@@ -87,6 +96,7 @@ impl Planner {
         if planned.is_err() {
             self.transactions.on_refusal();
         }
+        let accepted = self.last.filter(|_| planned.is_ok());
         let mut call = match planned {
             Ok(mut call) => {
                 if let Some((id, attempt)) = id {
@@ -103,6 +113,12 @@ impl Planner {
         call.command = CommandId::of_resp(self.last);
         call.consistency = (session.consistency(), session.bucket);
         call.slot = redirect::first_slot(call.requests(), arguments.bucket);
+        if self.is_monitored {
+            self.monitored = accepted.and_then(|command| monitor::words_of(command, arguments));
+        }
+        if self.modes.is_some() {
+            self.note(&call, accepted.map(|command| (command, arguments)), session, now);
+        }
         call
     }
 
@@ -123,6 +139,7 @@ impl Planner {
                 "ERR unknown command '{name}': Peerage does not have it"
             )));
         };
+        sentinel::on_command(command, &mut session.audience)?;
         if let Route::Refused(Verdict::Later(why) | Verdict::Never(why)) = command.route {
             let fault = not_supported(&command.name.to_ascii_uppercase(), why);
             if commands::is_unknown_to_redis(command) {
@@ -144,7 +161,7 @@ impl Planner {
             command.checked_subcommand(arguments)?;
         }
         if let Some(scope) = session.access.scope() {
-            let checked = super::scope::check(command, arguments, scope);
+            let checked = super::scope::check(command, arguments, scope, session.audience);
             checked.inspect_err(|_| self.transactions.on_forbidden(command))?;
         }
         self.redirects.knows_slots |=

@@ -6,18 +6,20 @@
 //!
 //! That is a connection which:
 //!
+//! * is on the Redis Cluster port;
 //! * has sent `CLUSTER`, `READONLY`, `READWRITE` or `ASKING`;
 //! * was in use while another node was the primary; or
 //! * was already refused once, if the cluster is past its first term.
 //!
 //! So a client with an outdated map sees at most one `-READONLY` on each new connection.
 
-use crate::api::{Fault, Op, PlacedBucket, Rejection, Reply, Request};
+use crate::api::{Fault, Op, PlacedBucket, Port, Rejection, Reply, Request};
 use crate::causality::NodeId;
 use crate::hash::slot;
-use crate::wire::Facts;
+use crate::redis::sentinel::host_and_port;
 use crate::wire::call::Replies;
 use crate::wire::status::replication::Roles;
+use crate::wire::{Discovery, Facts};
 
 /// What a connection has shown about its client's idea of the primary.
 #[derive(Debug, Default)]
@@ -37,6 +39,7 @@ impl Redirects {
         slot: Option<u16>,
         replies: &Replies,
         facts: &Facts<'_>,
+        port: Option<Port>,
     ) -> Option<String> {
         if self.first_primary.is_none() {
             self.first_primary = Roles::of(facts).and_then(|roles| roles.state.primary);
@@ -54,9 +57,15 @@ impl Redirects {
         let has_changed = self.first_primary.is_some_and(|it| roles.name_of(it) != Some(primary));
         // A connection that is newer than the failover shows an outdated map only by persisting.
         let persists = std::mem::replace(&mut self.was_refused, true) && roles.state.term > 1;
-        let is_moved = (self.knows_slots || has_changed || persists) && !addr.is_empty();
+        let knows_slots = self.knows_slots || port == Some(Port::RedisCluster);
+        let is_moved = (knows_slots || has_changed || persists) && !addr.is_empty();
+        let node = facts.view.members.keys().find(|&&it| roles.name_of(it) == Some(primary));
+        let number =
+            node.and_then(|&it| Discovery::of(facts.gauges).number_of(facts.view, it, port));
         // Redis writes an IPv6 address without brackets.
-        is_moved.then(|| format!("MOVED {slot} {}", addr.replace(['[', ']'], "")))
+        let [host, client_port] = host_and_port(addr);
+        let number = number.map_or_else(|| client_port.to_owned(), |it| it.to_string());
+        is_moved.then(|| format!("MOVED {slot} {host}:{number}"))
     }
 }
 

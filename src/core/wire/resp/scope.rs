@@ -4,11 +4,13 @@
 use bytes::Bytes;
 
 use super::admin::info::wants_section;
-use crate::api::Fault;
 use crate::api::access::scope::{AccessScope, forbidden};
+use crate::api::audience::Audience;
+use crate::api::{Fault, Port};
 use crate::redis::Arguments;
 use crate::redis::commands::{Command, Control, Route};
-use crate::redis::sentinel::SWITCH_MASTER;
+use crate::redis::sentinel::is_sentinel_topic;
+use crate::redis::tracking;
 
 /// The commands that concern only the connection, or whose requests `wire/scope.rs` confines.
 const CONTROLS: &[Control] = &[
@@ -47,8 +49,8 @@ const CONTROLS: &[Control] = &[
 const SUBCOMMANDS: &[(Control, &str)] = &[
     (
         Control::Client,
-        "getname getredir help id info kill list no-evict no-touch reply setinfo setname tracking \
-         unblock",
+        "caching getname getredir help id info kill list no-evict no-touch reply setinfo setname \
+         tracking trackinginfo unblock",
     ),
     (Control::Cluster, "countkeysinslot getkeysinslot help info keyslot myid nodes shards slots"),
     (Control::Command, "count docs getkeys help info list"),
@@ -70,6 +72,7 @@ pub(super) fn check(
     command: &Command,
     arguments: Arguments<'_>,
     scope: &AccessScope,
+    audience: Audience,
 ) -> Result<(), Fault> {
     let subcommand = command.subcommand(arguments.at(1)).map(|it| it.name);
     if !is_allowed(command, subcommand) {
@@ -78,8 +81,14 @@ pub(super) fn check(
     }
     // Anyone may subscribe to keyspace notifications, because each is delivered by its key.
     let is_for_keys = |name: &&[u8]| KEY_CHANNELS.iter().any(|it| name.starts_with(it.as_bytes()));
+    let is_for_sentinel = |name: &[u8]| {
+        is_sentinel_topic(name)
+            || audience.port == Some(Port::Sentinel)
+            || audience.is_sentinel() && name == b"*"
+    };
     let names = (1..arguments.len()).map(|index| arguments.at(index));
-    let mut names = names.filter(|name| !is_for_keys(name) && *name != SWITCH_MASTER);
+    let mut names = names
+        .filter(|name| !is_for_keys(name) && *name != tracking::CHANNEL && !is_for_sentinel(name));
     if command.name == "psubscribe" {
         names.try_for_each(|pattern| scope.check_pattern(pattern))
     } else if command.is(Control::Subscribe) {

@@ -22,6 +22,24 @@ impl Planner {
         session: &mut Session,
         now: Mono,
     ) -> Result<Call, Refusal> {
+        let mut planned = self.parse_shortcut(command, shortcut, arguments, session, now);
+        if let Ok(call) = &mut planned
+            && (arguments.bucket.is_single_partition()
+                || session.linearizable.contains(&session.bucket))
+        {
+            call.keep_original(arguments, self.value_bytes_max);
+        }
+        planned
+    }
+
+    fn parse_shortcut(
+        &self,
+        command: &Command,
+        shortcut: Shortcut,
+        arguments: Arguments<'_>,
+        session: &mut Session,
+        now: Mono,
+    ) -> Result<Call, Refusal> {
         let (key, context) = (|| arguments.key(1), WriteContext::Known);
         let value = || check::value(arguments.bytes(2), self.value_bytes_max);
         let (conditional, body) = match shortcut {

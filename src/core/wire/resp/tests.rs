@@ -265,7 +265,7 @@ fn every_other_command_says_what_it_will_be_or_why_it_never_will() {
         assert_eq!(answer, format!("-ERR {name} is not supported: {why}\r\n"));
     }
     assert!(world.say(&command(&["BF.ADD", "k"])).starts_with("-ERR unknown command"));
-    assert!(world.say(&command(&["DUMP", "k"])).starts_with("-ERR DUMP is not"));
+    assert!(world.say(&command(&["MIGRATE", "k"])).starts_with("-ERR MIGRATE is not"));
     let unknown = world.say(&command(&["nonsense\r\n", "k"]));
     assert!(unknown.starts_with("-ERR unknown command 'nonsense\\r\\n'"), "{unknown}");
     assert_eq!(unknown.matches('\n').count(), 1);
@@ -299,9 +299,9 @@ fn words_that_do_not_fit_are_errors_and_the_connection_stays() {
         &["CONFIG", "SET", "a", "b"],
         &["CLIENT", "KILL", "ID", "0"],
         &["CLIENT", "MAINT_NOTIFICATIONS", "ON"],
-        &["CLIENT", "TRACKING", "ON"],
+        &["CLIENT", "TRACKING", "ON", "PREFIX", "a"],
         &["COMMAND", "NOPE"],
-        &["CLIENT", "REPLY", "OFF"],
+        &["CLIENT", "REPLY", "NEVER"],
     ] {
         let mut world = World::new();
         assert!(world.say(&command(words)).starts_with("-ERR "), "{words:?}");
@@ -336,6 +336,15 @@ fn an_id_names_the_next_write_and_no_other() {
     assert_eq!(world.node().requests.last().unwrap().request_id, None);
     let refusal = world.say(&command(&["KV.ID", "seven"]));
     assert!(refusal.starts_with("-ERR the request id must be 32 hex"), "{refusal}");
+}
+
+#[test]
+fn an_unknown_write_without_a_request_id_names_none() {
+    let mut world = World::new();
+    let detail = String::from("late");
+    world.node().fault = Some(Fault::OutcomeUnknown { request_id: RequestId(0), detail });
+    let answer = world.say(&command(&["SET", "k", "v"]));
+    assert!(answer.starts_with("-UNKNOWN ") && !answer.contains("request id"), "{answer}");
 }
 
 #[test]

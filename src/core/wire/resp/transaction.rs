@@ -6,15 +6,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
+
 use super::answer::{Body, error_line, put_fault};
 use super::plan::{Planner, not_supported, plain, request};
+use super::queued_info::{QUEUED_INFO_MAX, QueuedInfo};
+use super::scope::info_sections;
 use super::writer::Writer;
-use crate::api::transaction::{Transaction, watched_versions};
-use crate::api::{self, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
+use crate::api::transaction::{Statement, Transaction, watched_versions};
+use crate::api::{self, AccessExt, Attempt, Fault, Op, Reply, RequestId, Session, Variation};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
-use crate::redis::commands::{Command, Control, Route};
+use crate::redis::commands::{self, Command, Control, Route};
 use crate::redis::transaction::{Builder, only_reads};
 use crate::redis::{Arguments, Evaluated, Refusal, Value, blocking, error, script};
 use crate::wire::call::{Call, Replies};
@@ -42,6 +46,8 @@ struct Block {
     /// `None` once a command was refused, so that EXEC applies nothing.
     builder: Option<Builder>,
     commands: usize,
+    /// The position and the sections of each INFO.
+    infos: Vec<(usize, Vec<Bytes>)>,
     /// The request id that was given before MULTI.
     id: Option<(RequestId, Attempt)>,
 }
@@ -71,12 +77,31 @@ impl Transactions {
         arguments: Arguments<'_>,
     ) -> Result<(), Refusal> {
         if !command.runs_in(arguments.bucket) {
+            if command.is(Control::Info) {
+                return self.queue_info(arguments);
+            }
             let what = format!("{} in a transaction", command.name.to_ascii_uppercase());
             return Err(not_supported(&what, "send it before MULTI or after EXEC").into());
         }
         let Some(block) = &mut self.block else { return Ok(()) };
         block.builder.as_mut().map_or(Ok(()), |builder| builder.push(command, arguments))?;
         block.commands += 1;
+        Ok(())
+    }
+
+    fn queue_info(&mut self, arguments: Arguments<'_>) -> Result<(), Refusal> {
+        // The stand-in keeps the sections, so that they count towards the size of the transaction.
+        let word = |index| if index == 0 { &b"ping"[..] } else { arguments.at(index) };
+        let statement = Statement::new((0..arguments.len()).map(word));
+        let stand_in = Arguments::of(&statement, arguments.bucket);
+        self.queue(commands::find(b"ping").expect("the table has it"), stand_in)?;
+        let Some(block) = self.block.as_mut().filter(|it| it.builder.is_some()) else {
+            return Ok(());
+        };
+        if block.infos.len() == QUEUED_INFO_MAX {
+            return Err(error(&format!("a transaction may have INFO {QUEUED_INFO_MAX} times")));
+        }
+        block.infos.push((block.commands - 1, stand_in.bytes_from(1).collect()));
         Ok(())
     }
 
@@ -113,7 +138,9 @@ impl Transactions {
             body,
             Body::Watched(_)
                 | Body::Evaluated { resumes: true }
+                | Body::WithInfo(_)
                 | Body::Clients(_)
+                | Body::Tracking(_)
                 | Body::KeyspaceEvents(_, None)
         );
     }
@@ -121,7 +148,8 @@ impl Transactions {
     /// Pauses the decoding behind a command that must see the connection as it is now, or that
     /// changes what the next ones do.
     pub(super) fn pause_for(&mut self, body: &Body) {
-        self.is_paused |= matches!(body, Body::Clients(_) | Body::KeyspaceEvents(_, None));
+        self.is_paused |=
+            matches!(body, Body::Clients(_) | Body::Tracking(_) | Body::KeyspaceEvents(_, None));
     }
 
     /// The commands since MULTI, and their memory.
@@ -168,7 +196,7 @@ impl Planner {
             return self.immediate(Body::Error(String::from("ERR MULTI calls can not be nested")));
         }
         let builder = Some(Builder::new(session.placed(session.bucket)));
-        self.transactions.block = Some(Block { builder, commands: 0, id });
+        self.transactions.block = Some(Block { builder, commands: 0, infos: Vec::new(), id });
         self.immediate(Body::Done)
     }
 
@@ -185,8 +213,12 @@ impl Planner {
         if watched.has_failed {
             return Ok(self.immediate(Body::Known(Box::new(Value::NullArray))));
         }
-        let mut call =
-            self.run(builder.into_block(watched.versions, self.value_bytes_max), session);
+        let transaction = builder.into_block(watched.versions, self.value_bytes_max);
+        let mut call = if block.infos.is_empty() {
+            self.run(transaction, session)
+        } else {
+            self.run_with_info(transaction, block.infos, session)
+        };
         if let Some((id, attempt)) = block.id {
             call.name(id, attempt);
         }
@@ -207,7 +239,9 @@ impl Planner {
         self.transactions.watched.has_failed |= keys.is_err();
         let keys = keys?;
         let get = |key: &Key| {
-            plain(Op::Conditional(Box::new(api::Command::Get { key: key.clone() })), session)
+            let op = Op::Conditional(Box::new(api::Command::Get { key: key.clone() }));
+            // On a read, `previous` tells the leader that the key is watched.
+            api::Request { previous: true, ..plain(op, session) }
         };
         self.transactions.is_paused = true;
         Ok(Call::many(keys.iter().map(get).collect(), self.answer(Body::Watched(keys))))
@@ -258,6 +292,26 @@ impl Planner {
         };
         let reads = transaction.keys.iter().map(get).collect();
         Call::reading(transaction, reads, self.answer(Body::Evaluated { resumes: false }))
+    }
+
+    /// The decoding pauses, so that INFO shows nothing of later commands.
+    fn run_with_info(
+        &mut self,
+        transaction: Transaction,
+        mut commands: Vec<(usize, Vec<Bytes>)>,
+        session: &mut Session,
+    ) -> Call {
+        for (_, sections) in commands.iter_mut().filter(|_| session.access.scope().is_some()) {
+            *sections = info_sections(sections);
+        }
+        let body = Body::WithInfo(Box::new(QueuedInfo {
+            commands,
+            bucket: session.bucket,
+            audience: session.audience,
+        }));
+        let call = self.run(transaction, session).with_answer(self.answer(body));
+        self.transactions.is_paused = true;
+        call
     }
 
     fn run(&mut self, transaction: Transaction, session: &mut Session) -> Call {

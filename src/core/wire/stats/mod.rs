@@ -49,6 +49,8 @@ pub struct Traffic<T> {
     pub(crate) misses: T,
     /// The connections that wait in a blocking command now.
     pub blocked: T,
+    /// The connections that track keys now.
+    pub tracking: T,
 }
 
 #[derive(Debug, Default)]

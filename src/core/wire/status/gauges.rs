@@ -16,7 +16,7 @@ use crate::shard::{HintsHeld, ShardId, SiteLag, SiteLags};
 use crate::wire::diagnostics::{Activity, SlowLog};
 use crate::wire::search::IndexGauges;
 use crate::wire::stats::{CommandStats, RequestCounters, Traffic};
-use crate::wire::{Condition, Conditions, SiteTraffic, SlowLogSettings};
+use crate::wire::{Condition, Conditions, Discovery, SiteTraffic, SlowLogSettings};
 
 /// The gauge names, in storage order.
 const NAMES: [&str; 20] = [
@@ -95,6 +95,7 @@ pub struct Gauges {
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,
+    pub(in crate::wire) discovery: Mutex<Discovery>,
     fsyncs: Mutex<Fsyncs>,
     /// The setting `notify-keyspace-events`, which is fixed at startup.
     pub(crate) keyspace_events: std::sync::OnceLock<EventFlags>,
@@ -118,12 +119,14 @@ impl Gauges {
     pub(in crate::wire) fn traffic(&self) -> Traffic<u64> {
         let mut total = Traffic::<u64>::default();
         for counters in &*self.requests.lock().unwrap_or_else(PoisonError::into_inner) {
-            let Traffic { received_bytes, sent_bytes, hits, misses, blocked } = &counters.traffic;
+            let Traffic { received_bytes, sent_bytes, hits, misses, blocked, tracking } =
+                &counters.traffic;
             total.received_bytes += received_bytes.get();
             total.sent_bytes += sent_bytes.get();
             total.hits += hits.get();
             total.misses += misses.get();
             total.blocked += blocked.get();
+            total.tracking += tracking.get();
         }
         total
     }

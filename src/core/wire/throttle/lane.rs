@@ -8,7 +8,8 @@
 //! requests count fully against further ones of their routes, but take at most half of the window
 //! from the others once a later request has been quick. Until then the cause may be load, and only
 //! single requests try other routes. Once stuck requests time out, those that would wait behind
-//! them are refused.
+//! them are refused. But if scripts succeed after the default timeout, they are waiting in line for
+//! keys of other partitions. Single requests may then try their routes too.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +18,7 @@ use super::demand::{Class, Demand, Kind, Route};
 use super::overdraft::{Claim, LEASE_MS};
 use super::window::{Sample, Window};
 use crate::api::{Fault, Reply};
-use crate::limits::STARTED_BYTES_MAX;
+use crate::limits::{SPANNING_TIMEOUT_MS, STARTED_BYTES_MAX, WRITE_TIMEOUT_MS};
 use crate::time::{Mono, Now};
 
 /// A request is stuck after this many times the target latency, within the next two bounds.
@@ -55,6 +56,8 @@ pub(super) struct Lane {
     latest_quick: Mono,
     /// When the last request that timed out had started, and when it ended.
     last_timeout: Option<(Mono, Mono)>,
+    /// Until when stuck scripts are taken to wait for keys.
+    contended_until: Mono,
 }
 
 /// The senders of one kind.
@@ -98,6 +101,7 @@ impl Lane {
             latest_stuck: Mono(0),
             latest_quick: Mono(0),
             last_timeout: None,
+            contended_until: Mono(0),
         }
     }
 
@@ -118,7 +122,8 @@ impl Lane {
     }
 
     pub(super) fn has_room_for(&self, demand: &Demand, now: Mono) -> bool {
-        self.has_room(demand.kind, self.stuck_routes.contains_key(&demand.route), now)
+        let is_stuck = self.stuck_routes.contains_key(&demand.route) && now >= self.contended_until;
+        self.has_room(demand.kind, is_stuck, now)
     }
 
     pub(super) fn has_room(&self, kind: Kind, is_route_stuck: bool, now: Mono) -> bool {
@@ -218,12 +223,15 @@ impl Lane {
             self.last_success = now;
             if latency_us <= self.window.target_us() {
                 self.latest_quick = self.latest_quick.max(at);
+            } else if self.class == Class::Script && now.ms_since(at) > u64::from(WRITE_TIMEOUT_MS)
+            {
+                self.contended_until = now.plus_ms(SPANNING_TIMEOUT_MS);
             }
         } else if latency_us <= self.window.target_us() {
             // A quick refusal says nothing about the time that work takes.
             return self.set_aside_stuck(now);
         } else if latency_us >= STUCK_US_MIN && is_timeout(reply) {
-            self.last_timeout = Some((at, now));
+            (self.last_timeout, self.contended_until) = (Some((at, now)), now);
             latency_us = latency_us.min(self.stuck_us());
         }
         let sample = Sample { started: at, latency_us, units: demand.units(), load, is_success };

@@ -290,6 +290,16 @@ fn a_stuck_write_does_not_keep_the_overdraft() {
     model.expect(500, 90, 100);
 }
 
+#[test]
+fn scripts_that_wait_long_for_a_hot_key_get_no_others_refused() {
+    let mut model = Model::new(100, 4_000_000);
+    for _ in 0..7 {
+        model.add(0, Class::Script, Kind::Light);
+    }
+    model.run(40_000);
+    assert!(model.throttles.values().all(|it| it.counts().refusals == 0));
+}
+
 // Single decisions.
 
 /// Starts requests until their sender must wait.

@@ -166,6 +166,19 @@ pub(super) struct Explanation {
     replicas: Vec<Replica>,
     /// Every version that any replica holds.
     versions: Vec<Version>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    intent: Option<Intent>,
+}
+
+/// The unfinished transaction across partitions that has locked a key.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct Intent {
+    /// The partition that decides it.
+    home: u16,
+    /// Counts from 1.
+    attempt: u64,
+    /// When its first attempt began, in milliseconds since the Unix epoch.
+    started_ms: u64,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]

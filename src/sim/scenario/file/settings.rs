@@ -188,6 +188,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "transactions", (0, 100), |o| Slot::Byte(&mut o.log.transactions)),
     // Further clients that race plain and log writes on the same keys (K1).
     setting("random", "racers", (0, 8), |o| Slot::Byte(&mut o.log.extras.racers)),
+    // Further clients that run transactions across partitions beside plain requests on the same
+    // keys, joined by others that write at `one` and take backups. All wait for feature level 5.
+    setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.log.extras.spanning)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),
@@ -216,6 +219,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
     // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
+    // Further clients that cache keys with `CLIENT TRACKING`, while one more writes them.
+    setting("random", "trackers", (0, 8), |o| Slot::Byte(&mut o.log.extras.trackers)),
     // Further clients that all send a pipeline at once: in turn SETs, large SETs, DELs, HSETs,
     // scripts and PUBLISH. A healthy cluster must then report no unknown outcome (OL1).
     setting("random", "flooders", (0, 64), |o| Slot::Byte(&mut o.log.extras.flooders)),

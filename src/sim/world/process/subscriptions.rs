@@ -1,9 +1,11 @@
-//! Passes subscriptions to the shards, and their confirmations and messages to the clients.
+//! Passes subscriptions and tracked keys to the shards, and what follows to the clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use peerage_core::redis::pubsub::{Change, Subscriber};
+use peerage_core::redis::tracking::Interest;
+use peerage_core::wire::ModeEvent;
 
 use super::{Effect, Running};
 
@@ -14,6 +16,8 @@ pub(super) struct Confirmations {
     count: u64,
     /// By client, with the number of its last subscription.
     held: BTreeMap<usize, (u64, BytesMut)>,
+    /// The clients that have asked to track keys.
+    tracking: BTreeSet<usize>,
 }
 
 fn subscriber(client: usize) -> Subscriber {
@@ -26,7 +30,7 @@ impl Running {
         let Some(conn) = self.connections.get_mut(&client) else { return };
         let shard = client % self.lanes.len();
         let lane = &mut self.lanes[shard];
-        let Confirmations { count, held } = &mut lane.confirmations;
+        let Confirmations { count, held, tracking } = &mut lane.confirmations;
         for change in conn.connection.take_subscription_changes() {
             if matches!(change, Change::Subscribe(_)) {
                 *count += 1;
@@ -34,6 +38,13 @@ impl Running {
                 out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
             }
             lane.worker.change_subscription(subscriber(client), change);
+        }
+        for event in conn.connection.take_mode_events().unwrap_or_default() {
+            if let ModeEvent::Track(interest) = event {
+                tracking.insert(client);
+                lane.worker.shard_mut().change_tracking(subscriber(client), interest);
+                out.push(Effect::Turn(u16::try_from(shard).expect("at most 64 shards")));
+            }
         }
         if let Some((_, output)) = held.get_mut(&client) {
             output.extend_from_slice(&self.frame);
@@ -45,6 +56,9 @@ impl Running {
     pub(super) fn end_subscriptions(&mut self, client: usize) {
         let lane = self.lane_of(client);
         lane.confirmations.held.remove(&client);
+        if lane.confirmations.tracking.remove(&client) {
+            lane.worker.shard_mut().change_tracking(subscriber(client), Interest::Stop);
+        }
         lane.worker.change_subscription(subscriber(client), Change::Leave);
     }
 
@@ -54,7 +68,14 @@ impl Running {
         let announced = lane.worker.announced_subscriptions();
         let due = lane.confirmations.held.extract_if(.., |_, (number, _)| *number <= announced);
         out.extend(due.map(|(client, (_, output))| Effect::Answer(client, output.freeze())));
-        for delivery in lane.worker.take_deliveries() {
+        let deliveries = lane.worker.take_deliveries();
+        for (to, invalidation) in lane.worker.shard_mut().take_invalidations().unwrap_or_default() {
+            let Some(conn) = self.connections.get_mut(&(to.0 as usize)) else { continue };
+            self.frame.clear();
+            conn.connection.invalidate(invalidation, &mut self.frame);
+            self.answer(to.0 as usize, out);
+        }
+        for delivery in deliveries {
             for client in delivery.subscribers.iter().map(|it| it.0 as usize) {
                 let Some(conn) = self.connections.get(&client) else { continue };
                 self.frame.clear();

@@ -128,11 +128,11 @@ impl Redis {
 
 impl Remote for Redis {
     fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
-        if self.slots.is_none() && spreads_all_keys(target) {
+        if self.slots.is_none() && needs_tags(target) {
             sink.say(
                 "the source is a standalone Redis, and this cluster spreads its keys. If the \
-                 application combines keys without a {tag}, it needs `--redis-mode standalone`; \
-                 `peerage cluster set-redis-mode standalone` also works after the import",
+                 application combines keys without a {tag}, run `peerage cluster upgrade` or \
+                 `peerage cluster set-redis-mode standalone`; both also work after the import",
             );
         }
         let since = if self.is_followed {
@@ -165,8 +165,10 @@ fn scan(server: &mut Server, cursor: &[u8]) -> io::Result<(Vec<u8>, Vec<Vec<u8>>
 }
 
 /// Whether commands on several keys can fail with CROSSSLOT in every bucket.
-fn spreads_all_keys(target: &mut Client) -> bool {
+fn needs_tags(target: &mut Client) -> bool {
     let buckets = target.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
     buckets.is_some_and(|all| !all.iter().any(|it| it.claim("single_partition")))
-        && target.call(&Call::read("STATUS")).is_ok_and(|it| it.number("partitions") > Some(1))
+        && target.call(&Call::read("STATUS")).is_ok_and(|it| {
+            it.number("partitions") > Some(1) && it.number("feature_level") < Some(5)
+        })
 }

@@ -13,7 +13,7 @@ use super::cluster::announced;
 use super::health::Room;
 use super::pieces::{Halt, Pieces};
 use super::server::{Head, Reply, Server, not_redis, put_command};
-use crate::cli::import::databases::Key;
+use crate::cli::import::databases::{Key, unix_ms};
 use crate::cli::import::rdb::Value;
 use crate::cli::import::remote::unexpected;
 
@@ -142,7 +142,7 @@ impl Request {
         let value = match self.head(server)? {
             Head::Whole(reply) if self.step.measures() => return self.on_size(server, &reply),
             Head::Bulk(length) if self.step == Step::Dump => {
-                Ok(server.bulk(length, |payload| Value::of_dump(payload))?)
+                Ok(server.bulk(length, |payload| Value::of_dump(payload, unix_ms()))?)
             }
             Head::Bulk(length) if length > VALUE_BYTES_CEILING as u64 => {
                 server.bulk_start(length, 0)?;

@@ -47,7 +47,7 @@ const MARKER: [u8; 2] = [0x80, 0x00];
 pub struct Generation(u64, u64);
 
 /// Names a page within its partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PageId {
     pub(crate) generation: Generation,
     pub(crate) number: u64,
@@ -85,6 +85,12 @@ impl Generation {
     /// The same for the directory of a partition.
     pub(crate) fn of_directory(dot: Dot) -> Self {
         Self(dot.actor.0, dot.seq << 1 | 1)
+    }
+
+    /// For a collection that gets its first pages before its write has a dot. The numbers are
+    /// random, and no log counts as far as the second one.
+    pub(crate) fn of_random([first, second]: [u64; 2]) -> Self {
+        Self(first, second << 1 | 1 << 63)
     }
 
     /// The page that holds the roots.

@@ -17,6 +17,7 @@
 //! | `salvage` | reading what is left of broken trees |
 //! | `excerpt` | the part that search reads |
 //! | `stale_names` | what a large removal leaves in a sorted set |
+//! | `travel` | the pages that a transaction across partitions fetches and writes |
 //! | `head`, `page`, `patch` | the stored forms |
 //! | `stored`, `loaded`, `buffer` | pages in memory: shared, and within one transaction |
 
@@ -34,6 +35,7 @@ mod storage;
 mod stored;
 #[cfg(test)]
 pub(crate) mod tests;
+mod travel;
 
 use std::ops::Range;
 
@@ -50,6 +52,7 @@ pub use patch::Patched;
 pub(crate) use patch::{next_patch, read_page};
 pub(crate) use stored::StoredPage;
 pub use stored::children;
+pub(crate) use travel::{PageRecords, PageWrites, pages_for_reader};
 
 /// The number of the first page below the roots. The anchor is 0, and the roots follow it.
 const FIRST_PAGE: u64 = 1 + TREES_MAX as u64;

@@ -97,7 +97,7 @@ impl StoredPage {
         if let Contents::Anchor(anchor) = &self.0.1 { Some(anchor) } else { None }
     }
 
-    fn pages(&self) -> impl Iterator<Item = &Page> {
+    pub(super) fn pages(&self) -> impl Iterator<Item = &Page> {
         let roots = self.anchor().map_or(&[][..], |anchor| &anchor.roots);
         roots.iter().map(|(_, page, _)| page).chain(self.node().map(|(page, _)| page))
     }

@@ -198,7 +198,12 @@ fn put_group(text: &mut Vec<u8>, trees: &Trees, group: &Group) {
     text.push(b'}');
 }
 
-fn with_prefix<'a>(trees: &'a Trees, tree: Tree, prefix: &[u8]) -> impl Iterator<Item = &'a Pair> {
+/// The pairs of a tree whose keys begin with these bytes.
+pub(crate) fn with_prefix<'a>(
+    trees: &'a Trees,
+    tree: Tree,
+    prefix: &[u8],
+) -> impl Iterator<Item = &'a Pair> {
     let start = trees.find(tree, prefix).unwrap_or_else(|rank| rank);
     trees.range(tree, start..usize::MAX).take_while(move |(key, _)| key.starts_with(prefix))
 }

@@ -22,7 +22,7 @@ use std::fmt;
 
 use bytes::{Buf, Bytes};
 
-pub(crate) use document::{Document, shown};
+pub(crate) use document::{Document, shown, with_prefix};
 
 use super::{Kind, Pair, Tree, Trees, members, put_part, take_part};
 

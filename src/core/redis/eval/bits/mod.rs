@@ -31,7 +31,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key [GET type offset ...]", "like BITFIELD, but only reads"),
     write("bitop", -4, combine).keys(2, -1, 1).since(3).says(
         "AND|OR|XOR|NOT destination key [key ...]",
-        "stores a bitwise combination of values of one partition; returns its length",
+        "stores a bitwise combination of values; returns its length",
     ),
     read("bitpos", -3, position)
         .since(3)

@@ -29,7 +29,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("pfmerge", -2, merge)
         .keys(1, -1, 1)
         .since(3)
-        .says("destination [key ...]", "adds HyperLogLogs to another of the same partition"),
+        .says("destination [key ...]", "adds HyperLogLogs to another"),
 ];
 
 fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {

@@ -1,20 +1,22 @@
 //! The commands on keys of any type.
 
+pub(in crate::redis) mod dumps;
 pub(in crate::redis) mod inspection;
 pub(in crate::redis) mod listing;
+pub(in crate::redis) mod moves;
 pub(in crate::redis) mod sort;
 
 use super::{Keyspace, Outcome};
-use crate::api::{Expiry, Fault, OnlyIf, databases};
+use crate::api::{Expiry, OnlyIf};
 use crate::hash::Key;
 use crate::redis::commands::{Command, Shortcut, read, removal, write};
 use crate::redis::options::{self, Moment};
-use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
+use crate::redis::{Arguments, Value, error};
 
 pub(in crate::redis) const COMMANDS: &[Command] = &[
-    write("copy", -3, copy).keys(1, 2, 1).since(3).says(
+    write("copy", -3, moves::copy).keys(1, 2, 1).since(3).says(
         "source destination [DB number] [REPLACE]",
-        "copies a key with its TTL within its partition; returns whether it did",
+        "copies a key with its TTL; returns whether it did",
     ),
     removal("del", -2, delete)
         .keys(1, -1, 1)
@@ -34,6 +36,9 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     read("expiretime", 2, expiry)
         .ignoring_values()
         .says("key", "returns a key's expiry time as a Unix timestamp"),
+    write("move", 3, moves::move_key)
+        .since(5)
+        .says("key db", "moves a key to another database, unless it exists there"),
     write("persist", 2, expire)
         .shortcut(Shortcut::Expire)
         .says("key", "removes a key's expiry time"),
@@ -47,9 +52,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .ignoring_values()
         .says("key", "like EXPIRETIME, in milliseconds"),
     read("pttl", 2, expiry).ignoring_values().says("key", "like TTL, in milliseconds"),
-    write("rename", 3, rename)
-        .keys(1, 2, 1)
-        .says("key newkey", "renames a key within its partition"),
+    write("rename", 3, rename).keys(1, 2, 1).says("key newkey", "renames a key"),
     write("renamenx", 3, rename)
         .keys(1, 2, 1)
         .says("key newkey", "like RENAME, unless the new key exists"),
@@ -117,43 +120,4 @@ fn rename(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
         keyspace.set(&to, stored);
     }
     Ok(if replaces { Value::ok() } else { Value::flag(moves) })
-}
-
-fn copy(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    let (mut replaces, mut stays, mut indexes) = (false, true, 3..arguments.len());
-    while let Some(index) = indexes.next() {
-        if arguments.is(index, "replace") {
-            replaces = true;
-        } else {
-            let number = indexes.next().filter(|_| arguments.is(index, "db"));
-            stays = is_selected(arguments, number.ok_or_else(syntax_error)?)?;
-        }
-    }
-    if !stays {
-        let what = String::from("COPY to another database");
-        let instead = String::from("databases are separate buckets; read the key and write it");
-        return Err(Fault::NotSupported { what, instead }.into());
-    }
-    let (from, to) = (arguments.key(1)?, arguments.key(2)?);
-    if from == to {
-        return Err(error("source and destination objects are the same"));
-    }
-    let is_free = replaces || !keyspace.exists(&to);
-    let Some(stored) = (if is_free { keyspace.duplicate(&from)? } else { None }) else {
-        return Ok(Value::flag(false));
-    };
-    keyspace.set(&to, stored);
-    Ok(Value::flag(true))
-}
-
-/// Whether an argument is the number of the selected database. A named bucket is database 0.
-fn is_selected(arguments: Arguments<'_>, index: usize) -> Result<bool, Refusal> {
-    let (least, most) = (i32::MIN, i32::MAX);
-    let number = i32::try_from(arguments.integer(index)?).ok().ok_or_else(|| {
-        error(&format!("value is out of range, value must between {least} and {most}"))
-    })?;
-    let number = usize::try_from(number).ok().filter(|&number| number < databases().len());
-    let selected =
-        databases().iter().position(|&bucket| bucket == arguments.bucket.id()).unwrap_or(0);
-    Ok(number.ok_or_else(|| error("DB index is out of range"))? == selected)
 }

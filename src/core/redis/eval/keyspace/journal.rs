@@ -85,6 +85,9 @@ impl Journal {
         let generic = match (command, after, edit) {
             ("rename" | "renamenx", None, _) => Some("rename_from"),
             ("rename" | "renamenx", Some(_), _) => Some("rename_to"),
+            ("restore", Some(_), _) => Some("restore"),
+            ("move", None, _) => Some("move_from"),
+            ("move", Some(_), _) => Some("move_to"),
             ("copy", Some(_), _) => Some("copy_to"),
             (_, Some((_, 0)), Edit::Expiry) => Some("persist"),
             (_, Some(_), Edit::Expiry) => Some("expire"),

@@ -22,14 +22,15 @@ use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
-use crate::api::{Expiry, Fault, Rejection};
-use crate::hash::Key;
+use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
+use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
     SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
 };
 use crate::ordering::SmallMap;
 use crate::redis::notifications::KeyEvent;
+use crate::redis::receivers::Audience;
 use crate::redis::{Arguments, Refusal, aborted, pubsub};
 use journal::{Edit, Journal, state_of};
 use stored::Data;
@@ -39,6 +40,8 @@ const RECONNAISSANCE_STEPS: u64 = TRANSACTION_STEPS_MAX / 20;
 
 /// Reads a key that a script has not declared, if that can be done at once.
 type KeySource<'a> = dyn FnMut(&Key) -> Option<(Key, Option<Stored>)> + 'a;
+/// Finds the placement of another bucket, and the longest value that it takes.
+type BucketSource<'a> = dyn Fn(BucketId) -> Result<(PlacedBucket, u64), Fault> + 'a;
 
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
@@ -48,6 +51,7 @@ pub(crate) struct Keyspace<'k> {
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
     undeclared: Option<&'k mut KeySource<'k>>,
+    pub(super) buckets: Option<&'k BucketSource<'k>>,
     pages: Loader<'k>,
     /// The steps by which the meter was put forward when the run was doomed.
     skipped_steps: Option<u64>,
@@ -56,11 +60,15 @@ pub(crate) struct Keyspace<'k> {
     pub(super) scope: Option<AccessScope>,
     published: Vec<(Bytes, Bytes)>,
     published_bytes: usize,
+    /// `None` until a script needs the number of subscribers of a channel.
+    pub(super) audience: Option<Box<Audience>>,
+    /// The index of the current command of the transaction.
+    pub(super) statement: usize,
     /// `None` unless keyspace events are wanted.
     journal: Option<Box<Journal>>,
     meter: Meter,
     random: Xoshiro256PlusPlus,
-    /// The source that the current command names, if it is an EVALSHA.
+    /// The source that the current command names, if it is an EVALSHA or an FCALL.
     pub(in crate::redis) cached_script: Option<Bytes>,
 }
 
@@ -68,6 +76,8 @@ pub(crate) struct Keyspace<'k> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Environment {
     pub(crate) unix_ms: u64,
+    /// What TIME returns to its first command, in microseconds, if that is after `unix_ms`.
+    pub(crate) time_us: u64,
     pub(crate) seed: u64,
     pub(crate) feature_level: u32,
     /// The longest value that it may store; with pages, the longest element of a collection.
@@ -101,7 +111,15 @@ impl Environment {
         feature_level: u32,
     ) -> Self {
         let value_bytes_max = transaction.value_bytes_max;
-        Self { unix_ms, seed, feature_level, value_bytes_max, page_bytes: None, spent_steps: 0 }
+        Self {
+            unix_ms,
+            time_us: 0,
+            seed,
+            feature_level,
+            value_bytes_max,
+            page_bytes: None,
+            spent_steps: 0,
+        }
     }
 }
 
@@ -123,12 +141,15 @@ impl<'k> Keyspace<'k> {
             keys: states,
             missing: Vec::new(),
             undeclared: None,
+            buckets: None,
             pages: Loader::default(),
             skipped_steps: None,
             listed: Listed::default(),
             scope: None,
             published: Vec::new(),
             published_bytes: 0,
+            audience: None,
+            statement: 0,
             journal: None,
             meter,
             random: Xoshiro256PlusPlus::seed_from_u64(environment.seed),
@@ -145,6 +166,12 @@ impl<'k> Keyspace<'k> {
     /// Lets it read further keys.
     pub(crate) fn with_keys(mut self, source: &'k mut KeySource<'k>) -> Self {
         self.undeclared = Some(source);
+        self
+    }
+
+    /// Lets it move keys to other databases.
+    pub(crate) fn with_buckets(mut self, source: &'k BucketSource<'k>) -> Self {
+        self.buckets = Some(source);
         self
     }
 
@@ -222,6 +249,11 @@ impl<'k> Keyspace<'k> {
         self.keys.iter().filter(move |(_, state)| matters(state)).map(|(key, _)| key)
     }
 
+    /// The keys at whose old state a command has looked.
+    pub(crate) fn read_keys(&self) -> impl Iterator<Item = &Key> {
+        self.keys.iter().filter(|(_, state)| state.was_read).map(|(key, _)| key)
+    }
+
     /// The messages to publish after the commit, with their channels.
     pub(crate) fn take_published(&mut self) -> Vec<(Bytes, Bytes)> {
         std::mem::take(&mut self.published)
@@ -254,6 +286,20 @@ impl<'k> Keyspace<'k> {
 
     pub(super) fn unix_ms(&self) -> u64 {
         self.environment.unix_ms
+    }
+
+    /// The time that TIME returns. It stands still within a script, as in Redis 7.2.
+    pub(super) fn time_us(&self) -> u64 {
+        let Environment { unix_ms, time_us, .. } = self.environment;
+        time_us.max(unix_ms.saturating_mul(1_000)).saturating_add(self.statement as u64)
+    }
+
+    /// The subscribers that the published message with this index will reach.
+    pub(in crate::redis) fn receivers(&mut self, index: usize) -> i64 {
+        if self.environment.feature_level < 5 {
+            return 0;
+        }
+        self.audience.get_or_insert_default().count(&self.published[index].0)
     }
 
     /// A random number below `end`, which is at least 1.
@@ -302,7 +348,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// The value of a key, which must be a string if it exists.
-    pub(super) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Rejection> {
+    pub(in crate::redis) fn string(&mut self, key: &Key) -> Result<Option<Bytes>, Rejection> {
         match self.get(key).map(|stored| &stored.data) {
             None => Ok(None),
             Some(Data::Payload(Kind::String, payload)) => Ok(Some(payload.clone())),
@@ -395,7 +441,7 @@ impl<'k> Keyspace<'k> {
         Ok(Some(Stored { data, expiry_ms }))
     }
 
-    pub(super) fn set_string(
+    pub(in crate::redis) fn set_string(
         &mut self,
         key: &Key,
         value: Bytes,
@@ -430,6 +476,25 @@ impl<'k> Keyspace<'k> {
         self.set(key, Stored { data: Data::Payload(kind, payload), expiry_ms });
     }
 
+    /// Stores a string or the inline form of a collection, which gets pages if it needs them.
+    pub(super) fn set_inline(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        inline: Bytes,
+        expiry_ms: u64,
+    ) -> Result<(), Fault> {
+        let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
+        let data = if let Some(page_bytes) = page_bytes {
+            Data::Open(Box::new(Paged::open(kind, inline, page_bytes).into_new()))
+        } else {
+            self.check_length(inline.len())?;
+            Data::Payload(kind, inline)
+        };
+        self.set(key, Stored { data, expiry_ms });
+        Ok(())
+    }
+
     /// Deletes a key, which counts as a change even if it is absent.
     pub(super) fn delete(&mut self, key: &Key) {
         self.note(key, Edit::Whole);
@@ -438,7 +503,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// Deletes a key, and returns what it held.
-    pub(super) fn take(&mut self, key: &Key) -> Option<Stored> {
+    pub(in crate::redis) fn take(&mut self, key: &Key) -> Option<Stored> {
         self.note(key, Edit::Whole);
         let state = self.read(key);
         let stored = state.stored.take()?;

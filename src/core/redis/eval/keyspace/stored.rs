@@ -43,11 +43,15 @@ pub(crate) enum Effect {
 }
 
 impl Stored {
+    pub(crate) fn new(kind: Kind, payload: Bytes, expiry_ms: u64) -> Self {
+        Self { data: Data::Payload(kind, payload), expiry_ms }
+    }
+
     /// What a plain read shows of a key with these siblings, of which the first is the winner.
     pub(crate) fn of(siblings: &[impl Borrow<Entry>], rule: Option<Merge>) -> Option<Self> {
         let winner = siblings.first()?.borrow();
         let payload = merge::siblings(siblings, rule).unwrap_or_else(|| winner.payload.clone());
-        Some(Self { data: Data::Payload(Kind::of(winner), payload), expiry_ms: winner.expiry_ms })
+        Some(Self::new(Kind::of(winner), payload, winner.expiry_ms))
     }
 
     pub(in crate::redis::eval) fn kind(&self) -> Kind {

@@ -8,12 +8,12 @@ mod msgpack;
 mod packing;
 mod random;
 mod redis;
+pub(super) mod registration;
 
 use std::borrow::Cow;
 
 use super::convert::Protocol;
 use super::guard::{Checked, Failure, Guard};
-use super::sandbox::Script;
 use super::vm::{Machine, Object, Results};
 use crate::api::PlacedBucket;
 use crate::limits::SCRIPT_VALUES_MAX;
@@ -37,7 +37,9 @@ const LIBRARIES: [(&str, &[(&str, Native)]); 6] = [
 /// What the functions of one run share.
 pub(super) struct Host {
     bucket: PlacedBucket,
-    may_write: bool,
+    pub(super) may_write: bool,
+    /// Set while the top level of a library runs.
+    pub(super) registrations: Option<Box<registration::Registrations>>,
     pub(super) protocol: Protocol,
     random: random::Generator,
 }
@@ -95,9 +97,9 @@ pub(super) fn dispatch<'a>(
 }
 
 impl Host {
-    pub(super) fn new(keyspace: &mut Keyspace<'_>, script: &Script<'_>) -> Self {
+    pub(super) fn new(keyspace: &mut Keyspace<'_>, bucket: PlacedBucket, may_write: bool) -> Self {
         let random = random::Generator::new(keyspace.random_below(u64::MAX));
-        Self { bucket: script.bucket, may_write: script.may_write, protocol: Protocol::Two, random }
+        Self { bucket, may_write, registrations: None, protocol: Protocol::Two, random }
     }
 }
 

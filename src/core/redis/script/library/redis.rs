@@ -1,6 +1,6 @@
 //! The table `redis`.
 
-use super::{Call, Host, Native, none, one};
+use super::{Call, Host, Native, none, one, registration};
 use crate::api::Fault;
 use crate::api::transaction::Statement;
 use crate::redis::commands;
@@ -22,6 +22,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("setresp", set_protocol),
     ("set_repl", set_replication),
     ("log", log),
+    ("register_function", registration::register),
 ];
 
 /// Returns an error line instead of raising it.
@@ -31,9 +32,19 @@ fn as_result<'a>(outcome: Checked<Results<'a>>, call: &Call<'_, 'a, '_>) -> Chec
 }
 
 fn command<'a>(call: &mut Call<'_, 'a, '_>) -> Checked<Results<'a>> {
+    if call.host.registrations.is_some() {
+        return Err(Failure::message(
+            "Script attempted to access nonexistent global variable 'call'",
+        ));
+    }
     let reply = call.host.run(call.keyspace, &convert::statement(call.guard, &call.arguments)?)?;
     if let Value::Error(line) = reply {
         return Err(Failure::Reply(line));
+    }
+    if let Value::Receivers(index) = reply
+        && call.guard.machine.frame().is_result_used()
+    {
+        return one(Object::integer(call.keyspace.receivers(index)));
     }
     one(convert::to_lua(call.guard, call.host.protocol, &reply)?)
 }

@@ -44,7 +44,8 @@ struct RawCall {
     base: *const RawValue,
     function: *const RawValue,
     _rest: [*const c_void; 2],
-    _counts: [c_int; 2],
+    wanted_results: c_int,
+    _tail_calls: c_int,
 }
 
 #[repr(C)]
@@ -128,6 +129,11 @@ impl<'a> Frame<'a> {
 
     pub(in crate::redis::script) fn function(self) -> Object<'a> {
         unsafe { RawValue::read((*(*self.0).call).function) }
+    }
+
+    /// Whether its caller takes any result.
+    pub(in crate::redis::script) fn is_result_used(self) -> bool {
+        unsafe { (*(*self.0).call).wanted_results != 0 }
     }
 
     /// The function that called it.

@@ -42,7 +42,7 @@ impl<'a> Guard<'a> {
     /// the function of an [entry](Machine::entry), whose arguments are the current frame.
     pub(in crate::redis::script) fn watch(
         &self,
-        (function, argument): (Object<'a>, Object<'a>),
+        (function, arguments): (Object<'a>, &[Object<'a>]),
         dispatch: &mut dyn FnMut(usize) -> Results<'a>,
     ) -> Result<[Object<'a>; 2], Error> {
         let Machine { state, shared } = self.machine;
@@ -51,7 +51,7 @@ impl<'a> Guard<'a> {
         let events = ffi::LUA_MASKCOUNT | ffi::LUA_MASKCALL | ffi::LUA_MASKRET;
         // SAFETY: the state is open, and the hook is removed while the watcher lives.
         unsafe { ffi::lua_sethook(*state, Some(on_event), events, 1) };
-        let results = self.machine.call(function, argument);
+        let results = self.machine.call(function, arguments);
         unsafe { ffi::lua_sethook(*state, None, 0, 0) };
         shared.watcher.set(ptr::null());
         results

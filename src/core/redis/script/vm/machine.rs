@@ -159,16 +159,19 @@ impl Machine {
             .map(|()| self.pop())
     }
 
-    /// Calls a function with one argument, and returns its first two results.
+    /// Calls a function with a few arguments, and returns its first two results.
     pub(in crate::redis::script) fn call(
         &self,
         function: Object<'_>,
-        argument: Object<'_>,
+        arguments: &[Object<'_>],
     ) -> Result<[Object<'_>; 2], Error> {
+        assert!(arguments.len() < 8, "the stack has room for them");
         self.protected(|| unsafe {
             self.push(function);
-            self.push(argument);
-            ffi::lua_pcall(self.state, 1, 2, 0)
+            for &argument in arguments {
+                self.push(argument);
+            }
+            ffi::lua_pcall(self.state, arguments.len() as c_int, 2, 0)
         })?;
         let second = self.pop();
         Ok([self.pop(), second])
@@ -206,7 +209,7 @@ impl Machine {
         let chunk = self.compile(c"=layouts", source).expect("it compiles");
         let text = self.string(b"text");
         let (Object::Text(text), Ok([Object::Table(table), Object::Function(function)])) =
-            (text, self.call(chunk, text))
+            (text, self.call(chunk, &[text]))
         else {
             panic!("the values of the linked Lua are not those of 5.1.5");
         };

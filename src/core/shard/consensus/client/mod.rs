@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 
 use super::absent;
 use super::collector::Collector;
+use super::intents::Finisher;
 use super::log::REQUEST_ROUND_TRIPS;
 use super::nudges::Nudges;
 use super::partition_map::PartitionMap;
@@ -32,6 +33,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
+use crate::shard::protocol::steps::{Action, Step};
 use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
@@ -47,6 +49,7 @@ const MARGIN_MS: u32 = 150;
 pub(crate) struct LogClient {
     pub(super) nudges: Nudges,
     pub(super) collector: Collector,
+    pub(super) finisher: Finisher,
     pub(crate) stalls: Stalls,
     pending: BTreeMap<OperationId, Box<Submission>>,
     timers: Timers<OperationId>,
@@ -94,7 +97,7 @@ impl LogClient {
     }
 
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        earliest([self.timers.deadline(), self.collector.deadline()])
+        earliest([self.timers.deadline(), self.collector.deadline(), self.finisher.deadline()])
     }
 
     pub(super) fn set_leader(&mut self, partition: PartitionId, node: NodeId) {
@@ -175,7 +178,7 @@ impl Submission {
 
     /// Whether a second attempt cannot apply it twice.
     fn is_repeatable(&self) -> bool {
-        !self.job.task.is_write() || self.job.id.is_some()
+        !self.job.task.is_write() || self.job.id.is_some() || self.job.task.step().is_some()
     }
 
     fn may_be_applied(&self) -> bool {
@@ -213,7 +216,9 @@ impl Submission {
         let margin_ms_max = u64::from(left_ms / 4) + return_ms;
         let margin_ms = (u64::from(MARGIN_MS) + distance_ms).min(margin_ms_max);
         let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
-        let retry_ms = Patience::LogLeader(&self.job).ms(cx)
+        // A large transaction keeps many leaders busy, and takeovers would only add to that.
+        let busy_ms = self.job.task.step().map_or(0, |it| (it.patience_ms / 2).min(left_ms / 4));
+        let retry_ms = Patience::LogLeader(&self.job).ms(cx).max(busy_ms.into())
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {
             call: cx.operations.call(self.id, self.attempts.into()),
@@ -246,7 +251,11 @@ impl Submission {
     /// of a coordinator's first attempt that wrote nothing, so a retry may still write.
     fn is_final(&self, attempt: u16, reply: &Reply) -> bool {
         let is_overtaken = self.first_retry.is_some_and(|retry| attempt < retry);
-        !is_overtaken || !self.job.has_node_id() || reply.has_written()
+        // Likewise, only a retry of a commit looks for the result of a forgotten decision.
+        let is_commit = |step: &Step| matches!(step.action, Action::Commit { .. });
+        !is_overtaken
+            || !self.job.has_node_id() && !self.job.task.step().is_some_and(is_commit)
+            || reply.has_written()
     }
 
     /// The replica to ask. At least one can be reached.

@@ -13,14 +13,16 @@ use crate::shard::consensus::commands::Swept;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
 use crate::shard::protocol::{Origin, Seq, Ticket, remaining_ms_floor};
-use crate::shard::replica::Duty;
+use crate::shard::replica::{Duty, Keys};
 use crate::shard::replication::write::local_delete;
-use crate::shard::view::{KeyPlacement, Path};
+use crate::shard::view::{Demand, KeyPlacement, Path, Quorum};
 
 impl Consensus {
     /// The path of a client's request.
     pub(crate) fn plan(&self, cx: &Context<'_>, request: &Request) -> Path {
-        cx.plan(request, &|place| self.is_alone_and_idle(cx, place))
+        cx.plan(request, &|place| {
+            self.is_alone_and_idle(cx, place) || passes_lock(cx, request, place)
+        })
     }
 
     /// Whether this shard has the only replica of a partition and its log has nothing under way. A
@@ -32,9 +34,19 @@ impl Consensus {
             && cx.view.joint_replicas(place.partition).is_none()
             && cx.view.serves(place.partition)
             && cx.partitions.owned(place.partition).is_some_and(|owned| {
-                owned.may(Duty::Vote) && log.is_none_or(|log| log.is_quiet(owned.clock()))
+                owned.may(Duty::Vote)
+                    && owned.locks.is_empty()
+                    && log.is_none_or(|log| log.is_quiet(owned.clock()))
             })
     }
+}
+
+/// Whether a write must skip the log, where it would wait for an intent in spite of its level. On a
+/// lone replica even `one` is a majority.
+fn passes_lock(cx: &Context<'_>, request: &Request, place: &KeyPlacement) -> bool {
+    let owned = cx.partitions.owned(place.partition).zip(request.op.key());
+    owned.is_some_and(|(owned, key)| owned.locks.cover(Keys::At(key.token)))
+        && !Quorum::new(cx.view, Demand::of_write(request), &place.replica_set).awaits_intents()
 }
 
 /// Begins a request whose path leads to the log.

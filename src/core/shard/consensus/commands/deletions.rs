@@ -2,11 +2,14 @@
 //!
 //! A deleted key leaves no version to compare. So WATCH of an absent key notes the position of the
 //! log instead, and EXEC fails if the key was deleted after it, or if the leader cannot tell.
+//! The leader follows the watched keys apart from the others, whose deletes therefore do no harm.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use super::Workspace;
+use crate::api::Read;
 use crate::causality::Dot;
-use crate::hash::Token;
+use crate::hash::{Key, Token};
 use crate::limits::LOG_DELETIONS_MAX;
 
 /// The fewest deletes that a log remembers, however many partitions there are.
@@ -19,13 +22,36 @@ pub(crate) struct Deletions {
     /// The numbers of their dots, oldest first, and their keys.
     keys: VecDeque<(u64, Token)>,
     capacity: usize,
+    /// The absent keys that were watched lately, and those before. None was deleted after the dot
+    /// with its number.
+    watched: [BTreeMap<Token, u64>; 2],
+}
+
+/// Reads a key for WATCH.
+pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
+    let (mut read, position) = (super::read(workspace, key), workspace.last());
+    if read.siblings.is_empty() {
+        let is_busy =
+            workspace.layout.as_ref().is_some_and(|it| it.is_single_partition(key.bucket));
+        let deletions = &mut workspace.deletions;
+        let capacity = if is_busy { LOG_DELETIONS_MAX } else { deletions.capacity };
+        let [newer, older] = &mut deletions.watched;
+        newer.entry(key.token).or_insert_with(|| older.remove(&key.token).unwrap_or(position.seq));
+        if newer.len() >= capacity {
+            *older = std::mem::take(newer);
+        }
+        if position.seq > 0 {
+            read.vector_clock.raise_to(position);
+        }
+    }
+    read
 }
 
 impl Deletions {
     /// For a leader that continues after the dot `since`, in a ring of so many partitions.
     pub(crate) fn new(since: Dot, partitions: u16) -> Self {
         let capacity = (LOG_DELETIONS_MAX / usize::from(partitions)).max(DELETIONS_MIN);
-        Self { since, keys: VecDeque::new(), capacity }
+        Self { since, capacity, ..Self::default() }
     }
 
     pub(super) fn record(&mut self, dot: Dot, token: Token) {
@@ -35,17 +61,26 @@ impl Deletions {
             self.since.seq = seq;
         }
         self.keys.push_back((dot.seq, token));
+        if let Some(seq) = self.watched.iter_mut().find_map(|it| it.get_mut(&token)) {
+            *seq = dot.seq;
+        }
     }
 
     /// Forgets the deletes after a dot, whose entry was withdrawn.
     pub(crate) fn truncate(&mut self, last: Dot) {
         while self.keys.pop_back_if(|(seq, _)| *seq > last.seq).is_some() {}
         self.since.seq = self.since.seq.min(last.seq);
+        for seq in self.watched.iter_mut().flat_map(BTreeMap::values_mut) {
+            *seq = last.seq.min(*seq);
+        }
     }
 
     /// Whether a key may have been deleted after the log was at `position`.
     pub(super) fn may_include(&self, token: Token, position: Dot) -> bool {
         let seq = if position.actor == self.since.actor { position.seq } else { 0 };
+        if self.watched.iter().find_map(|it| it.get(&token)).is_some_and(|&last| last <= seq) {
+            return false;
+        }
         let mut later = self.keys.iter().rev().take_while(|(other, _)| *other > seq);
         seq < self.since.seq || later.any(|(_, other)| *other == token)
     }

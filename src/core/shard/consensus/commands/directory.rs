@@ -88,11 +88,30 @@ impl Directory<'_> {
         Ok(result)
     }
 
-    pub(super) fn set_owner(&mut self, generation: Generation, key: &Key) -> Result<(), Miss> {
+    /// Records the keys that now own some generations, and the pages that are no longer used.
+    #[inline]
+    pub(super) fn add(
+        workspace: &mut Workspace,
+        store: &mut PageSource<'_>,
+        owners: &[(Generation, Key)],
+        garbage: &[PageId],
+    ) -> Result<(), Miss> {
+        if owners.is_empty() && garbage.is_empty() {
+            return Ok(());
+        }
+        Self::update(workspace, store, |directory| {
+            owners
+                .iter()
+                .try_for_each(|(generation, key)| directory.set_owner(*generation, key))?;
+            garbage.iter().try_for_each(|&id| directory.add_garbage(id))
+        })
+    }
+
+    fn set_owner(&mut self, generation: Generation, key: &Key) -> Result<(), Miss> {
         self.put(OWNERS, &(generation.anchor().encode(), encode(key)))
     }
 
-    pub(super) fn add_garbage(&mut self, id: PageId) -> Result<(), Miss> {
+    fn add_garbage(&mut self, id: PageId) -> Result<(), Miss> {
         self.put(GARBAGE, &(id.encode(), Bytes::new()))
     }
 
@@ -158,7 +177,7 @@ pub(crate) fn run_sweep(
     sweep: &mut Sweep,
     workspace: &mut Workspace,
     store: &mut PageSource<'_>,
-    is_corrupt: impl Fn(&Key) -> bool,
+    is_skipped: impl Fn(&Key) -> bool,
 ) -> Result<Option<Swept>, Miss> {
     let count = sweep.keys.len().clamp(UNNAMED_OWNERS_MAX, OWNERS_MAX);
     let found = Directory::update(workspace, store, |directory| {
@@ -177,7 +196,7 @@ pub(crate) fn run_sweep(
     }
     // An owner that has changed since the keys were chosen waits for the next sweep.
     owners.retain(|(anchor, key)| {
-        sweep.keys.contains(key) && !is_corrupt(key) && !workspace.names(key, anchor.generation)
+        sweep.keys.contains(key) && !is_skipped(key) && !workspace.names(key, anchor.generation)
     });
     Directory::update(workspace, store, |directory| {
         owners.iter().try_for_each(|&(anchor, _)| {

@@ -9,6 +9,7 @@ mod directory;
 mod pages;
 mod parts;
 mod round_ids;
+mod staged;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -26,13 +27,18 @@ pub(super) use directory::{OWNERS_MAX, Swept, has_checked, run_sweep};
 pub(super) use pages::{drop_stale_names, read_contents};
 pub(super) use parts::{charge_part, part_of, read_part, write_part};
 pub(super) use round_ids::RoundIds;
+pub(super) use staged::Staged;
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};
 
 /// Runs a command that is no transaction. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {
     let result = if let Command::Get { key } = command {
-        Ok(Reply::Read(read(workspace, key)))
+        Ok(Reply::Read(if previous {
+            deletions::watch(workspace, key)
+        } else {
+            read(workspace, key)
+        }))
     } else if let Command::GetMany { keys } = command {
         read_many(workspace, keys)
     } else {
@@ -88,7 +94,7 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
 }
 
 /// The refusal of a read whose answer would be too long.
-pub(super) fn answer_too_long() -> Fault {
+pub(crate) fn answer_too_long() -> Fault {
     let text =
         format!("the answer would be longer than {ANSWER_BYTES_MAX} bytes; ask for fewer keys");
     Fault::BadRequest { text }

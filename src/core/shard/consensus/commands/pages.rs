@@ -19,7 +19,7 @@ const STEP_BYTES: usize = 8;
 
 impl Workspace {
     /// A page as the commands so far have left it. `store` has the state before the entry.
-    pub(super) fn page(
+    pub(crate) fn page(
         &self,
         store: &mut PageSource<'_>,
         id: PageId,
@@ -73,14 +73,7 @@ impl Workspace {
                 owners.push((generation, key.clone()));
             }
         }
-        if !owners.is_empty() || !garbage.is_empty() {
-            Directory::update(self, store, |directory| {
-                owners
-                    .iter()
-                    .try_for_each(|(generation, key)| directory.set_owner(*generation, key))?;
-                garbage.iter().try_for_each(|&id| directory.add_garbage(id))
-            })?;
-        }
+        Directory::add(self, store, &owners, &garbage)?;
         if !pages.is_empty() {
             self.put_pages(pages);
         }

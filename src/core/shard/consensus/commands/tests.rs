@@ -170,6 +170,7 @@ fn on_a_full_disk_a_script_is_refused_only_if_it_stores_something() {
             scope: None,
             wait: None,
             needs_listing: false,
+            receivers: None,
             listing: None,
         };
         let reply = run_transaction(

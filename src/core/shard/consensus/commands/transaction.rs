@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::workspace::{Effects, Workspace};
-use crate::api::Reply;
 use crate::api::collection::paged::PageSource;
-use crate::api::transaction::{Transaction, absent_at};
-use crate::causality::{Dot, Object};
+use crate::api::transaction::Transaction;
+use crate::api::{Fault, Reply};
+use crate::causality::Object;
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
@@ -26,15 +26,7 @@ pub(crate) fn run(
     transaction: &mut Transaction,
     environment: &mut Option<Environment>,
 ) -> Result<Reply, Stop> {
-    let has_changed = |(key, seen): &(Key, Vec<Dot>)| {
-        if let Some(position) = absent_at(seen) {
-            // WATCH has deleted what had expired, so even an expired value is new.
-            return !workspace.object(key).entries.is_empty()
-                || workspace.deletions.may_include(key.token, position);
-        }
-        !super::read(workspace, key).siblings.iter().map(|entry| &entry.dot).eq(seen)
-    };
-    if transaction.watched.iter().any(has_changed) {
+    if transaction.watched.iter().any(|(key, seen)| workspace.has_changed(key, seen)) {
         sometimes!("a watched key had changed");
         return Ok(Evaluated::of(Value::NullArray).into_reply());
     }
@@ -50,15 +42,18 @@ pub(crate) fn run(
     let undeclared = &mut |key: &Key| {
         // The key is a slice of its command, which may be long.
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
-        let read = if workspace.is_written(&key) { None } else { Some(read_late(&key)?) };
+        let is_at_hand = workspace.is_written(&key) && !workspace.locked.contains(&key.token);
+        let read = if is_at_hand { None } else { Some(read_late(&key)?) };
         let stored =
             workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);
         late.push((key.clone(), read));
         Some((key, stored))
     };
+    let buckets = |id| workspace.layout.as_ref().ok_or(Fault::NoBucket)?.destination(id);
     let mut keyspace = workspace
         .load(*environment, transaction.keys.iter(), true)
         .with_pages(source)
+        .with_buckets(&buckets)
         .with_keys(undeclared);
     let value = eval::run(&mut keyspace, transaction);
     let (steps, published) = (keyspace.steps(), keyspace.take_published());
@@ -87,7 +82,7 @@ pub(crate) fn run(
     workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
     let events = workspace.commit_with_pages(store, effects)?;
     workspace.add_key_events(key_events);
-    Ok(Evaluated { value, published, events }.into_reply())
+    Ok(Evaluated { published, events, ..Evaluated::of(value) }.into_reply())
 }
 
 /// The reply that a retry gets. It has no messages, because the first attempt may have sent them.

@@ -22,7 +22,7 @@ use crate::api::collection::paged::Head;
 use crate::api::{Fault, collection};
 use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
-use crate::hash::{Key, PartitionId, fold};
+use crate::hash::{Key, PartitionId, Token, fold};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
@@ -62,7 +62,9 @@ pub(crate) struct Workspace {
     pub(crate) layout: Option<Arc<Layout>>,
     /// The leader's wall clock, by which values expire.
     pub(super) unix_ms: u64,
-    hlc: Hlc,
+    /// What TIME returns to the current script.
+    pub(crate) time_us: u64,
+    pub(super) hlc: Hlc,
     /// The time from which values are backdated.
     pub(crate) common_time: Hlc,
     /// The last dot that was given out.
@@ -82,7 +84,7 @@ pub(crate) struct Workspace {
     pub(super) bytes: usize,
     /// The work of transactions.
     pub(crate) steps: u64,
-    adds: bool,
+    pub(super) adds: bool,
     pub(crate) room: Room,
     /// Whether the keys of the current command are ordered with plain writes.
     pub(crate) meets_plain_writes: bool,
@@ -91,6 +93,8 @@ pub(crate) struct Workspace {
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
+    /// The keys that this round has locked.
+    pub(crate) locked: Vec<Token>,
     /// The keyspace events of the current command; `None` if they are not wanted.
     pub(crate) key_events: Option<Vec<KeyEvent>>,
 }
@@ -161,6 +165,7 @@ impl Workspace {
     pub(super) fn environment(&self) -> Environment {
         Environment {
             unix_ms: self.unix_ms,
+            time_us: self.time_us,
             seed: fold(self.hlc.0, self.steps),
             feature_level: self.layout.as_ref().map_or(u32::MAX, |layout| layout.feature_level),
             value_bytes_max: u64::MAX,
@@ -269,7 +274,7 @@ impl Workspace {
             .collect()
     }
 
-    fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+    pub(super) fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
         if let Some(replaced) = self.replaced.as_mut().filter(|_| !key.bucket.is_internal()) {
             replaced.entry(key.clone()).or_insert_with(|| self.objects[key].clone());
         }
@@ -394,7 +399,7 @@ impl Workspace {
     }
 
     /// Gives the next dot to a key.
-    fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
+    pub(super) fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
         self.last.seq += 1;
         match self.written.get_mut(key) {
             Some(dots) => dots.push(self.last),

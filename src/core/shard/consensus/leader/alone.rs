@@ -45,12 +45,13 @@ impl Leader {
         };
         let state = (Room::default(), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, None), (snapshot, false), state);
-        let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests.blocked);
+        let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests);
         self.deletions = evaluation.end_requests(env);
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
         self.requests.on_pages_written(evaluation.seal_pages(env));
         let key_events = evaluation.take_key_events();
-        if let (Some(entry), _) = evaluation.finish(env, self.proposer.term.id_after(&head))
+        if let (Some(entry), _) =
+            evaluation.finish(env, self.proposer.term.id_after(&head), &mut self.requests.intents)
             && !self.proposer.decide_alone(env, replica, (head, &entry), &[])
         {
             self.proposer.propose(env, replica, entry);
@@ -67,7 +68,7 @@ impl Leader {
 
     /// Returns the newest entry and the keys of a request, if the request can run at once.
     fn read_at_once(
-        &self,
+        &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         waiter: &Waiter,
@@ -86,7 +87,9 @@ impl Leader {
             && !env.has_snapshots()
             && !env.cx.turn_budget.is_spent(env.now())
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX
-            && replica.results.load(env, &head);
+            && replica.results.load(env, &head)
+            && matches!(self.requests.intents.load(env), Fetch::Found(()))
+            && self.requests.intents.is_idle();
         let mut snapshot = is_free.then(Snapshot::default)?;
         let needs_values = !commands::is_blind(waiter.job.task.command()?, waiter.job.previous);
         for (index, key) in waiter.job.task.keys().enumerate() {

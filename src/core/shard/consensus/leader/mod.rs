@@ -164,7 +164,7 @@ impl Leader {
             && progress.status == VoterStatus::Voter
             && let Some(objects) = progress.objects
         {
-            read.on_answer(from, objects);
+            read.on_answer(from, objects, progress.applied);
         }
         if let Some(clock) = progress.clock.filter(|_| from != env.me) {
             env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);
@@ -302,6 +302,7 @@ impl Leader {
     fn reset_round(&mut self) {
         self.requests.requeue(std::mem::take(&mut self.round).abandon_read());
         self.requests.forget_pages();
+        self.requests.intents.on_new_ballot();
     }
 
     fn expire_requests(&mut self, env: &mut Env<'_, '_>) {
@@ -330,6 +331,9 @@ impl Leader {
             self.replies.on_decided(id);
             if self.replies.has_offer() {
                 self.requests.requeue(self.replies.take_offered());
+            }
+            if self.requests.intents.has_open() {
+                self.requests.requeue(self.replies.take_for_recheck());
             }
             self.proposer.announce_decision(env, replica, id, &self.replies);
         }

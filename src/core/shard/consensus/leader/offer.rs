@@ -19,8 +19,8 @@ use super::requests::Waiter;
 use crate::causality::NodeId;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::recent;
 use crate::shard::consensus::unchanged::AbridgedEntry;
+use crate::shard::consensus::{basis, recent};
 use crate::shard::protocol::consensus::{
     Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, VoterStatus,
 };
@@ -56,6 +56,11 @@ impl Offer {
 
     pub(super) fn key_count(&self) -> usize {
         self.basis.keys.len()
+    }
+
+    /// Whether the leader's own copy is still what the round has read.
+    pub(super) fn is_basis_unchanged(&self, env: &mut Env<'_, '_>) -> bool {
+        basis::check(&self.basis, env, &mut 0) == Some(true)
     }
 
     /// Whether the offer cannot leave before the leader's disk has caught up.
@@ -123,7 +128,8 @@ impl OfferPolicy {
     /// Whether a round of these requests may be offered.
     pub(super) fn allows(&self, env: &Env<'_, '_>, term: &Term, waiters: &[Waiter]) -> bool {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
-            job.task.command().is_some() && matches!(job.copies, Copies::Any(..=2))
+            (job.task.command().is_some() || job.task.step().is_some())
+                && matches!(job.copies, Copies::Any(..=2))
         };
         env.quorums.current.len() == 3
             && !env.quorums.has_primary

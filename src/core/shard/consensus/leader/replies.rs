@@ -46,8 +46,10 @@ pub(super) struct PendingReply {
     pub(super) copies: Copies,
     pub(super) has_session: bool,
     pub(super) key_events: Vec<KeyEvent>,
-    /// The request, if it is part of an offer and may have to run again.
+    /// The request, if it may have to run again: it is part of an offer, or needs a recheck.
     pub(super) job: Option<Box<Job>>,
+    /// Whether it is a prepare whose keys are yet to be checked under their lock (`intents/`).
+    pub(super) needs_recheck: bool,
 }
 
 pub(super) type Answers = Vec<(Caller, Done)>;
@@ -102,6 +104,22 @@ impl Replies {
                 Some(Waiter { was_withdrawn: true, ..Waiter::new(it.caller, *it.job?) })
             })
             .collect()
+    }
+
+    /// Spares the prepares of an agreed offer their recheck, if the leader's copy `is_unchanged`.
+    pub(super) fn skip_rechecks(&mut self, is_unchanged: impl FnOnce() -> bool) {
+        let offered = self.0.iter_mut().filter(|round| round.is_offered);
+        let mut prepares =
+            offered.flat_map(|round| &mut round.pending).filter(|it| it.needs_recheck).peekable();
+        if prepares.peek().is_some() && is_unchanged() {
+            prepares.for_each(|it| it.needs_recheck = false);
+        }
+    }
+
+    /// Takes back the prepares that are decided, and have to run again under their locks.
+    pub(super) fn take_for_recheck(&mut self) -> Vec<Waiter> {
+        let decided = self.0.iter_mut().filter(|round| round.is_safe);
+        decided.flat_map(|round| take_rechecks(&mut round.pending)).collect()
     }
 
     pub(super) fn need_only_majority(&self) -> bool {
@@ -199,7 +217,15 @@ impl Replies {
 impl PendingReply {
     pub(super) fn new(waiter: &Waiter, reply: Reply, key_events: Vec<KeyEvent>) -> Self {
         let Waiter { caller, job: Job { copies, has_session, .. }, .. } = *waiter;
-        Self { caller, reply: Box::new(reply), copies, has_session, key_events, job: None }
+        Self {
+            caller,
+            reply: Box::new(reply),
+            copies,
+            has_session,
+            key_events,
+            job: None,
+            needs_recheck: false,
+        }
     }
 
     pub(super) fn send(self, env: &mut Env<'_, '_>, copies: usize, mut depends_on: Seq) {
@@ -215,6 +241,11 @@ impl PendingReply {
         let body = Body::Done { call: caller.call, result: Done::Reply(reply) };
         env.send_after(depends_on, caller.node, body);
     }
+}
+
+pub(super) fn take_rechecks(pending: &mut Vec<PendingReply>) -> Vec<Waiter> {
+    let prepares = pending.extract_if(.., |it| it.needs_recheck);
+    prepares.filter_map(|it| Some(Waiter::new(it.caller, *it.job?))).collect()
 }
 
 /// Records in the reply to a write how many replicas have acknowledged the write.

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use super::alone::is_alone;
 use super::offer::Offer;
 use super::proposer::Recovery;
+use super::replies::take_rechecks;
 use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, RoundState};
 use super::{Leader, Resign};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::Fetch;
 use crate::shard::consensus::env::Env;
+use crate::shard::consensus::intents::needs_no_majority;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::unchanged::LargeValues;
+use crate::shard::protocol::Seq;
 use crate::shard::protocol::consensus::{Basis, Done, Head, Phase};
 
 impl Leader {
@@ -22,6 +26,7 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<bool, Resign> {
+        self.requests.release_contended(env);
         self.requests.release_held(env.now(), self.round.is_reading());
         let Some(head) = self.prepare_round(env, replica)? else { return Ok(false) };
         self.continue_round(env, replica, head)
@@ -37,7 +42,11 @@ impl Leader {
     ) -> Result<bool, Resign> {
         let mut state = std::mem::take(&mut self.round);
         if !state.is_reading() {
-            state = state.begin(env, self.requests.take_for_round(), head.id);
+            let waiters = self.requests.take_for_round(env);
+            if waiters.is_empty() {
+                return Ok(true);
+            }
+            state = state.begin(env, waiters, head.id);
         }
         if let RoundState::ReadingLocally(round, read) = state {
             state = self.read_locally(env, replica, round, read)?;
@@ -67,6 +76,11 @@ impl Leader {
         }
         if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
             return Err(step_down(env, replica));
+        }
+        match self.requests.intents.load(env) {
+            Fetch::Found(()) => {}
+            Fetch::Waiting => return Ok(None),
+            Fetch::Corrupt => return Err(step_down(env, replica)),
         }
         let has_capacity = !self.defer_if_turn_is_spent(env)
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX;
@@ -144,7 +158,15 @@ impl Leader {
 
     fn choose_check(&mut self, env: &Env<'_, '_>, round: Box<Round>) -> RoundState {
         let keys = round.snapshot.objects.keys();
-        if env.quorums.has_primary || is_alone(env) || env.cx.view.are_single_partition(keys) {
+        let (intents, read) =
+            (&self.requests.intents, (&round.snapshot.objects, env.cx.now.unix_ms));
+        if round.waiters.iter().all(|waiter| needs_no_majority(&waiter.job, intents, read))
+            && (self.proposer.can_reply_before_followers_apply || self.replies.is_empty())
+            && env.quorums.allows_shortcuts()
+        {
+            RoundState::Ready(round, Check::Deferred)
+        } else if env.quorums.has_primary || is_alone(env) || env.cx.view.are_single_partition(keys)
+        {
             RoundState::Ready(round, Check::Unneeded)
         } else if self.offer_policy.allows(env, &self.proposer.term, &round.waiters) {
             RoundState::Ready(round, Check::Offer)
@@ -190,18 +212,24 @@ impl Leader {
         let read = (snapshot, matches!(check, Check::Offer));
         let state = (term.room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, ids), read, state);
-        let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
+        let mut pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
         self.requests.on_pages_written(evaluation.seal_pages(env));
         self.deletions = evaluation.end_requests(env);
         // Without a read that covers all keys, the next broadcast must confirm the replies.
         let read_serial = check.read_serial().filter(|_| !evaluation.has_read_late());
         let serial = read_serial.unwrap_or(self.proposer.next_serial());
-        let (entry, basis) = evaluation.finish(env, term.id_after(&head));
+        let (entry, basis) =
+            evaluation.finish(env, term.id_after(&head), &mut self.requests.intents);
 
         let is_alone = is_alone(env);
         let decide_alone = |it| self.proposer.decide_alone(env, replica, (head, it), &pending);
-        if is_alone && entry.as_ref().is_none_or(decide_alone) {
-            let depends_on = env.owned().newest();
+        let is_deferred = matches!(check, Check::Deferred) && entry.is_none();
+        if is_deferred || is_alone && entry.as_ref().is_none_or(decide_alone) {
+            if self.requests.intents.has_open() {
+                self.requests.requeue(take_rechecks(&mut pending));
+            }
+            // A lone replica's entry is decided only once it is durable.
+            let depends_on = if env.quorums.is_single() { env.owned().newest() } else { Seq(0) };
             for reply in pending {
                 reply.send(env, 1, depends_on);
             }
@@ -232,6 +260,9 @@ impl Leader {
         let is_awaited = self.replies.has_offer();
         let Some(is_agreed) = offer.outcome(env, &self.proposer, is_awaited) else { return };
         if is_agreed {
+            if self.requests.intents.has_open() {
+                self.replies.skip_rechecks(|| offer.is_basis_unchanged(env));
+            }
             self.replies.confirm_offer();
             if let Some(entry) = entry {
                 self.proposer.cast_deciding_vote(env, replica, entry);
@@ -240,6 +271,7 @@ impl Leader {
             sometimes!("a leader withdrew a log entry");
             self.offer_policy.back_off(env.now());
             self.requests.forget_pages();
+            self.requests.intents.unload();
             let empty = offer.replacement(self.proposer.term.ballot);
             self.deletions.truncate(empty.head.last);
             self.proposer.propose(env, replica, Arc::new(empty));

@@ -1,5 +1,6 @@
 //! Directed tests of the log in states that random runs rarely reach.
 
+mod intents;
 mod leaders;
 mod one_order;
 mod one_round;

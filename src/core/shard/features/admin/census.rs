@@ -11,7 +11,9 @@ use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::eviction::Evictor;
 use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::replica::{Keys, Partition};
 use crate::shard::replication::batch::BatchOp;
+use crate::shard::replication::holds;
 
 /// What the shares of one node's shards add up to. It is more than a node can have shards.
 const NODE_WEIGHT: i64 = 1 << 16;
@@ -59,7 +61,11 @@ pub(crate) fn answer(
 ) -> [i64; 3] {
     let share = if cx.id.0 == 0 { NODE_WEIGHT - i64::from(shards - 1) } else { 1 };
     let has_layout = cx.view.layout().is_some_and(|layout| layout.epoch == epoch);
-    let has_entries = consensus.finish_writes_to(cx, bucket);
+    let mut has_entries = consensus.finish_writes_to(cx, bucket);
+    let owned: Vec<_> = cx.partitions.iter().map(Partition::id).collect();
+    for partition in owned {
+        has_entries |= holds::postpones(cx, partition, Keys::Of(bucket));
+    }
     let is_batch = |it: &BatchOp| it.will_write_to(bucket);
     let has_writes =
         has_entries || evictor.is_evicting_from(bucket) || cx.operations.iter().any(is_batch);

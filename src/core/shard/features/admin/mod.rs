@@ -5,6 +5,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod buckets;
 pub(crate) mod census;
 pub(crate) mod contents;
+pub(crate) mod cut;
 pub(crate) mod explain;
 pub(crate) mod partitioning;
 pub(crate) mod propagation;

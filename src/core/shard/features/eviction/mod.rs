@@ -30,7 +30,8 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket};
-use crate::shard::replica::{IndexEntry, Lookup, Pressure};
+use crate::shard::replica::{IndexEntry, Keys, Lookup, Pressure};
+use crate::shard::replication::holds;
 use crate::shard::view::{Path, ShardView};
 use crate::time::Mono;
 use backpressure::HeldWrites;
@@ -233,7 +234,11 @@ impl Evictor {
         record: Weight,
     ) {
         let (token, now) = (entry.token, cx.now.mono);
-        if self.chosen.contains(&token) || cx.queues.parked.blocks(token) {
+        let partition = token.partition(cx.view.layout().map_or(1, |it| it.partitions));
+        if self.chosen.contains(&token)
+            || cx.queues.parked.blocks(token)
+            || holds::postpones(cx, partition, Keys::At(token))
+        {
             return;
         }
         match cx.loader.read(cx.table, &entry, Reader::Eviction).0 {

@@ -138,7 +138,7 @@ fn take_notices(cx: &mut Context<'_>, notifier: &mut Notifier) -> Vec<Notice> {
     {
         let KeyEvent { key, name, .. } = event;
         let Some(label) = layout.and_then(|layout| label(layout, key.bucket)) else { continue };
-        let name = Bytes::from_static(name.as_bytes());
+        let name = Bytes::copy_from_slice(name.as_bytes());
         for (letter, kind, subject, message) in
             [('K', "keyspace", &key.bytes, &name), ('E', "keyevent", &name, &key.bytes)]
         {

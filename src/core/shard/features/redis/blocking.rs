@@ -3,7 +3,8 @@
 //! The command runs through the log. If it finds nothing, the leader registers the client in that
 //! same step, and this operation holds the reply back until the leader wakes it. It then replies
 //! [`Value::Blocked`], and the connection sends the command again if its client is still there. So
-//! nothing is ever popped on a client's behalf while it sleeps.
+//! nothing is ever popped on a client's behalf while it sleeps. With keys in several partitions it
+//! runs as a transaction across them, whose last check registers the client at each leader.
 //!
 //! A registration is soft state. The wait also ends when the reachable nodes change and after
 //! [`BLOCKED_RENEWAL_MS`], so a wake-up that is lost with a leader only delays the client.
@@ -17,6 +18,7 @@ use crate::marks::sometimes;
 use crate::redis::blocking::Part;
 use crate::redis::{Evaluated, Value, blocking};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, log_requests};
+use crate::shard::features::SpanningOp;
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::{Message, Origin, Ticket, remaining_ms_floor};
 use crate::time::Mono;
@@ -84,7 +86,8 @@ impl BlockingOp {
             return Err(Fault::NotSupported { what, instead });
         }
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-        let mut parts = blocking::parts(&transaction, partitions)?;
+        let spans = transaction.spans(partitions);
+        let mut parts = blocking::parts(&transaction, spans && !cx.view.has_level_5())?;
         parts.reverse();
         let id = cx.operations.open();
         let serial = cx.operations.call(id, WAKE_UP).0;
@@ -157,9 +160,15 @@ impl BlockingOp {
             is_ordered,
             group: None,
         };
+        let spans = cx.view.has_level_5()
+            && cx.view.layout().is_some_and(|it| transaction.spans(it.partitions));
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
         let request = Request { op, left_ms, ..self.request.clone() };
+        if spans {
+            SpanningOp::begin(cx, origin, request, Vec::new(), Some(registration));
+            return Some(self);
+        }
         match log_requests::submit_blocking(cx, origin, request, registration) {
             Ok(()) => Some(self),
             Err(fault) => self.on_fault(cx, fault),

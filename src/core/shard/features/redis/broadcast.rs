@@ -71,27 +71,17 @@ impl Redis {
             Notice::KeyEvent { about, channel, message } => {
                 self.subscriptions.publish(channel, message, Some(about)) as u64
             }
-            Notice::NameMaster => {
-                self.sentinel.is_used = true;
-                let id = self.sentinel.master.map(|node| Bytes::copy_from_slice(&node.0));
-                return Total::of_names(id.iter());
-            }
-            Notice::SwitchMaster(message) => {
-                let channel = Bytes::from_static(crate::redis::sentinel::SWITCH_MASTER);
-                if self.sentinel.is_used || self.subscriptions.count(&channel) > 0 {
-                    self.subscriptions.publish(&channel, message, None);
-                }
-                0
-            }
             Notice::CountSubscribers(channel) => self.subscriptions.count(channel) as u64,
+            Notice::CountReceivers(channel) => self.subscriptions.receivers(channel) as u64,
+            Notice::RevokeFunctions => self.functions.revoke(cx.id.0, self.shards),
             Notice::LoadScript(source) => self.scripts.insert(source).into(),
             Notice::HasScript(digest) => self.scripts.get(digest).is_some().into(),
             Notice::FlushScripts => {
                 self.scripts.clear();
                 0
             }
-            // `census::answer` answers it.
-            Notice::Census { .. } => 0,
+            // `census::answer`, `cut::begin` and `Redis::begin` answer these.
+            Notice::Census { .. } | Notice::Cut(_) | Notice::AwaitTracking => 0,
             Notice::CountKeys(bucket) => {
                 count_live(cx, *bucket, |table, id, it| table.count(id, it))
             }
@@ -213,6 +203,18 @@ impl BroadcastOp {
         sums: [i64; 3],
     ) -> Result<(), Fault> {
         Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
+    }
+
+    /// The same if its one answer is a set of names.
+    pub(crate) fn begin_with_names(
+        cx: &mut Context<'_>,
+        (redis, origin): (&mut Redis, Origin),
+        broadcast: &Broadcast,
+        left_ms: u32,
+        names: &[Bytes],
+    ) -> Result<(), Fault> {
+        let total = Total::of_names(names.iter());
+        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| vec![total])
     }
 
     /// Passes a broadcast on. `answer` gives this shard's own answers.

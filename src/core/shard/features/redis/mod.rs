@@ -5,19 +5,22 @@
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
+//! | `functions`, `receivers` | fetch the libraries and counts of subscribers that scripts need |
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
-//! | `sentinel` | chooses the master that Sentinel clients are sent to |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
 mod blocking;
 mod broadcast;
 mod filter;
+mod functions;
 mod leases;
+mod receivers;
 mod scripts;
-pub(crate) mod sentinel;
 mod subscriptions;
 mod transaction;
 
+use super::tracking::Tracking;
+use crate::api::transaction::Notice;
 use crate::api::{Command, Fault, Op, Request};
 use crate::hash::BucketId;
 use crate::shard::calls::Context;
@@ -36,8 +39,10 @@ pub(crate) struct Redis {
     pub(crate) shards: u16,
     pub(crate) subscriptions: Subscriptions,
     scripts: Scripts,
-    sentinel: sentinel::Sentinel,
+    functions: functions::Functions,
     leases: leases::Leases,
+    /// `None` while no client tracks keys.
+    pub(crate) tracking: Option<Box<Tracking>>,
 }
 
 impl Redis {
@@ -47,7 +52,8 @@ impl Redis {
             shards,
             subscriptions,
             scripts,
-            sentinel: sentinel::Sentinel::default(),
+            functions: functions::Functions::default(),
+            tracking: None,
             leases: leases::Leases::default(),
         }
     }
@@ -67,7 +73,7 @@ impl Redis {
     #[inline]
     pub(crate) fn attach_scripts(&mut self, envelope: &mut Envelope) {
         if let Body::Submit { job, .. } = &mut envelope.body {
-            job.task.scripts().for_each(|(digest, source)| self.scripts.attach(digest, source));
+            job.task.scripts().for_each(|(digest, source)| self.scripts.attach(&digest, source));
         }
     }
 
@@ -82,11 +88,18 @@ impl Redis {
         let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
         let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
         if let Command::Broadcast(broadcast) = &*command {
+            if broadcast.notices == [Notice::AwaitTracking] {
+                let tracking = self.tracking.get_or_insert_default();
+                return tracking.await_leases(cx, origin, request.left_ms);
+            }
             return BroadcastOp::begin(cx, self, origin, broadcast, request.left_ms);
         }
         let Command::Transaction(transaction) = *command else {
             unreachable!("the caller matched it")
         };
+        if functions::are_used_by(&transaction) {
+            return functions::begin(cx, self, (origin, request), transaction);
+        }
         TransactionOp::begin(cx, self, origin, request, transaction)
     }
 }

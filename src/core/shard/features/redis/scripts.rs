@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::limits::SCRIPT_CACHE_BYTES_MAX;
 use crate::redis::script::sha1_hex;
+use crate::shard::protocol::consensus::Task;
 
 /// The memory that a script takes besides its source, in bytes.
 const OVERHEAD_BYTES: usize = 256;
@@ -42,12 +43,13 @@ impl Scripts {
         self.sources.get(&digest).filter(|_| !self.hidden.contains(&digest))
     }
 
-    /// Fills in an empty source from the cache, or caches one that is not empty.
+    /// Fills in an omitted source from the cache, or caches one that is there.
     pub(super) fn attach(&mut self, digest: &[u8], source: &mut Bytes) {
+        let is_omitted = Task::is_omitted(digest, source);
         let digest = digest.to_ascii_lowercase();
         match self.sources.get(&digest) {
-            Some(cached) if source.is_empty() => source.clone_from(cached),
-            None if !source.is_empty() => {
+            Some(cached) if is_omitted => source.clone_from(cached),
+            None if !is_omitted => {
                 self.store(digest.clone(), source);
                 self.hidden.insert(digest);
             }

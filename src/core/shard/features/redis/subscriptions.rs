@@ -8,7 +8,7 @@ use super::leases::Grants;
 use crate::hash::BucketId;
 use crate::redis::Glob;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber, Topic, is_sharded};
-use crate::redis::sentinel::SWITCH_MASTER;
+use crate::redis::sentinel::{is_sentinel_channel, is_sentinel_topic};
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
@@ -55,6 +55,9 @@ impl Subscriptions {
         message: &Bytes,
         about: Option<&(BucketId, Bytes)>,
     ) -> usize {
+        if is_sentinel_channel(channel) {
+            return 0;
+        }
         let exact = self.channels.get(channel).map(|subscribers| (None, subscribers));
         let matching = self
             .patterns
@@ -73,6 +76,15 @@ impl Subscriptions {
             });
         }
         receivers
+    }
+
+    /// The subscriptions that a message would match.
+    pub(super) fn receivers(&self, channel: &Bytes) -> usize {
+        let matching = self
+            .patterns
+            .values()
+            .filter(|(glob, _)| !is_sharded(channel) && glob.matches(channel));
+        self.count(channel) + matching.map(|(_, subscribers)| subscribers.len()).sum::<usize>()
     }
 
     /// The subscribers of a channel, without those of patterns.
@@ -95,10 +107,8 @@ impl Subscriptions {
 
     /// All subscribers but the Sentinel clients, whose events come from their own node.
     pub(crate) fn subscribers(&self) -> Vec<Subscriber> {
-        let is_event = |topic: &Topic| matches!(topic.name().first(), Some(b'+' | b'-'));
-        let switch = Topic::Channel(Bytes::from_static(SWITCH_MASTER));
-        let is_sentinel = |all: &BTreeSet<Topic>| all.contains(&switch) && all.iter().all(is_event);
-        let others = self.topics.iter().filter(|(_, all)| !all.is_empty() && !is_sentinel(all));
+        let is_sentinel = |all: &BTreeSet<Topic>| all.iter().all(|it| is_sentinel_topic(it.name()));
+        let others = self.topics.iter().filter(|(_, all)| !is_sentinel(all));
         others.map(|(&subscriber, _)| subscriber).collect()
     }
 

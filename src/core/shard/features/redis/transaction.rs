@@ -3,7 +3,7 @@
 //! | keys | where it runs |
 //! | --- | --- |
 //! | in one partition | at the leader of that partition's log, atomically and in isolation |
-//! | in several partitions | here, if its writes are unconditional; they become one batch |
+//! | in several partitions | here: in `features/spanning/`, or as a batch of unconditional writes |
 //! | in a convergent bucket | at a replica of each key (`replication/convergent/block.rs`) |
 //! | none | here, until a script uses a key; then it starts again at the leader of that key |
 //!
@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use super::blocking::BlockingOp;
+use super::receivers::ReceiversOp;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::cluster::LayoutExt;
@@ -23,9 +24,11 @@ use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
-use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, script};
+use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::features::{BroadcastOp, Redis};
+use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
+use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
+use crate::shard::protocol::steps::spanning_keys;
 use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::{Deletion, batch, read};
@@ -36,10 +39,11 @@ use crate::time::Mono;
 const READS_MAX: usize = 128;
 /// How long a part of the work may outlast the deadline, so that its own verdict arrives first.
 const GRACE_MS: u32 = 20;
-/// The request indexes of the commit and of the broadcast. Those of the reads follow.
+/// The request indexes of the parts of the work. Those of the reads come last.
 const COMMIT: usize = 0;
 const BROADCAST: usize = 1;
-const FIRST_READ: usize = 2;
+const EARLIER_BATCH: usize = 2;
+const FIRST_READ: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct TransactionOp {
@@ -50,6 +54,9 @@ pub(crate) struct TransactionOp {
     deadline: Mono,
     /// Scripts that this shard has seen for the first time.
     notices: Vec<Notice>,
+    /// A script, which may be handed back because it needs other partitions or counts subscribers.
+    script: Option<Transaction>,
+    was_handed_back: bool,
     stage: Stage,
 }
 
@@ -61,6 +68,10 @@ enum Stage {
     Merging(Box<Block>),
     /// The log or a batch is applying it. The result is known already if it ran here.
     Committing(Option<Evaluated>),
+    /// The replicas are asked whether an earlier try was a batch.
+    Recalling(Preparation),
+    /// It runs across partitions.
+    Spanning,
     /// It is committed, and its messages are on their way.
     Publishing(Evaluated),
 }
@@ -74,6 +85,12 @@ struct Preparation {
     reads: BTreeMap<Key, Read>,
     /// When to try again, if the shard had no time for it.
     resume: Option<Mono>,
+}
+
+impl Preparation {
+    fn new(transaction: Transaction, keys: Vec<Key>) -> Self {
+        Self { transaction, keys, asked: 0, reads: BTreeMap::new(), resume: None }
+    }
 }
 
 impl Redis {
@@ -118,8 +135,8 @@ impl Operation for TransactionOp {
                 self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS + u64::from(GRACE_MS))
             }
             Stage::Committing(_) | Stage::Merging(_) => self.deadline.plus_ms(GRACE_MS.into()),
-            // A broadcast always answers in time.
-            Stage::Publishing(_) => Mono(u64::MAX),
+            // These always answer in time.
+            Stage::Recalling(_) | Stage::Spanning | Stage::Publishing(_) => Mono(u64::MAX),
         }
     }
 
@@ -159,9 +176,10 @@ impl TransactionOp {
             return Ok(());
         }
         let spans = transaction.spans(layout.partitions);
-        if spans
-            && (layout.is_linearizable(transaction.bucket.id()) || !is_unconditional(&transaction))
-        {
+        let may_be_batch = spans
+            && !layout.is_linearizable(transaction.bucket.id())
+            && is_unconditional(&transaction);
+        if spans && !may_be_batch && !layout.has_level_5() {
             return Err(Rejection::SeveralPartitions.into());
         }
         if !layout.has_level_3() {
@@ -182,12 +200,37 @@ impl TransactionOp {
         let mut operation = Self::new(cx, origin, request, Stage::Committing(None));
         operation.notices = notices;
         let id = operation.id;
-        let operation = if uses_log {
+        let operation = if may_be_batch {
+            operation.begin_unconditional(cx, redis, transaction)?
+        } else if spans {
+            operation.span(cx, transaction, Vec::new());
+            Some(operation)
+        } else if uses_log {
             operation.submit(cx, transaction)?;
             Some(operation)
         } else {
-            let keys = if spans { keys_to_read(&transaction, cx.now.unix_ms)? } else { Vec::new() };
-            if !keys.is_empty() && operation.request.request_id.is_some() {
+            operation.stage = Stage::Preparing(Preparation::new(transaction, Vec::new()));
+            operation.prepare(cx, redis)
+        };
+        cx.wait(id, operation);
+        Ok(())
+    }
+
+    /// Starts a transaction across partitions that could be a batch (`spanning/batches.rs`).
+    fn begin_unconditional(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        transaction: Transaction,
+    ) -> Result<Next<Self>, Fault> {
+        let (first, id) = (&transaction.keys[0], self.request.request_id);
+        if !cx.view.has_level_5() || avoids_log(cx.view, &self.request, first)? {
+            let keys = keys_to_read(&transaction, cx.now.unix_ms)?;
+            if keys.is_empty() || id.is_none() {
+                self.stage = Stage::Preparing(Preparation::new(transaction, keys));
+                return Ok(self.prepare(cx, redis));
+            }
+            if !cx.view.has_level_5() {
                 return Err(Fault::NotSupported {
                     what: String::from(
                         "a request id on a transaction that deletes across partitions",
@@ -195,18 +238,65 @@ impl TransactionOp {
                     instead: String::from("give its keys one {tag}, or send it without an id"),
                 });
             }
-            let (asked, reads, resume) = (0, BTreeMap::new(), None);
-            operation.stage =
-                Stage::Preparing(Preparation { transaction, keys, asked, reads, resume });
-            operation.prepare(cx, redis)
+        } else if let Some(id) = id
+            && keys_to_read(&transaction, cx.now.unix_ms)?.is_empty()
+        {
+            let origin = cx.origin_of(self.id, EARLIER_BATCH);
+            EarlierBatchOp::begin(cx, origin, (id, first), self.request.left_ms)?;
+            self.stage = Stage::Recalling(Preparation::new(transaction, Vec::new()));
+            return Ok(Some(self));
+        }
+        self.span(cx, transaction, Vec::new());
+        Ok(Some(self))
+    }
+
+    fn on_recalled(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        was_batch: bool,
+    ) -> Next<Self> {
+        let Stage::Recalling(preparation) = std::mem::replace(&mut self.stage, Stage::Spanning)
+        else {
+            unreachable!("the caller matched the stage")
         };
-        cx.wait(id, operation);
-        Ok(())
+        if was_batch {
+            self.stage = Stage::Preparing(preparation);
+            return self.prepare(cx, redis);
+        }
+        self.span(cx, preparation.transaction, Vec::new());
+        Some(self)
+    }
+
+    /// Runs the transaction across partitions. A script is expected to use the keys in `guesses`.
+    fn span(&mut self, cx: &mut Context<'_>, transaction: Transaction, guesses: Vec<Key>) {
+        self.script = transaction.has_script.then(|| transaction.clone());
+        self.renew_deadline(cx);
+        let request =
+            self.request(cx, Op::Conditional(Box::new(Command::Transaction(transaction))));
+        SpanningOp::begin(cx, cx.origin_of(self.id, COMMIT), request, guesses, None);
+        self.stage = Stage::Spanning;
+    }
+
+    /// Across partitions, the default timeout applies to each round.
+    fn renew_deadline(&mut self, cx: &Context<'_>) {
+        if !self.request.is_timeout_chosen {
+            self.deadline = cx.now.mono.plus_ms(self.request.left_ms.into());
+        }
     }
 
     fn new(cx: &mut Context<'_>, origin: Origin, request: Request, stage: Stage) -> Box<Self> {
         let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
-        Box::new(Self { id, origin, request, deadline, notices: Vec::new(), stage })
+        Box::new(Self {
+            id,
+            origin,
+            request,
+            deadline,
+            notices: Vec::new(),
+            script: None,
+            was_handed_back: false,
+            stage,
+        })
     }
 
     fn on_reply(
@@ -217,8 +307,10 @@ impl TransactionOp {
         reply: Reply,
     ) -> Next<Self> {
         match (&mut self.stage, index, reply) {
-            (Stage::Preparing(_), _, Reply::Fault(fault))
-            | (Stage::Committing(_), COMMIT, Reply::Fault(fault)) => cx.abort(self.origin, fault),
+            (Stage::Preparing(_) | Stage::Recalling(_), _, Reply::Fault(fault))
+            | (Stage::Committing(_) | Stage::Spanning, COMMIT, Reply::Fault(fault)) => {
+                self.fail(cx, redis, fault)
+            }
             (Stage::Merging(block), FIRST_READ.., reply) => {
                 block.on_reply(cx, index - FIRST_READ, reply);
                 self.merge(cx, redis)
@@ -235,7 +327,22 @@ impl TransactionOp {
             (Stage::Committing(None), COMMIT, Reply::Evaluated { result, .. }) => {
                 self.publish(cx, redis, *result)
             }
-            (Stage::Committing(None), COMMIT, reply) => cx.finish(self.origin, reply),
+            (Stage::Spanning, COMMIT, Reply::Evaluated { result, .. }) => {
+                self.renew_deadline(cx);
+                let result = Evaluated { has_roamed: self.was_handed_back, ..*result };
+                self.publish(cx, redis, result)
+            }
+            (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
+                let Some((script, keys)) = self.script.take().zip(spanning_keys(&reply)) else {
+                    return cx.finish(self.origin, reply);
+                };
+                self.was_handed_back = true;
+                self.span(cx, script, keys);
+                Some(self)
+            }
+            (Stage::Recalling(_), EARLIER_BATCH, Reply::Count(replicas)) => {
+                self.on_recalled(cx, redis, replicas > 0)
+            }
             (Stage::Publishing(result), BROADCAST, reply) => {
                 let receivers =
                     Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
@@ -245,6 +352,19 @@ impl TransactionOp {
             }
             _ => Some(self),
         }
+    }
+
+    /// Ends with a fault, unless that is a script's request for numbers of subscribers.
+    fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
+        if matches!(self.stage, Stage::Spanning) {
+            self.renew_deadline(cx);
+        }
+        let Self { origin, request, deadline, notices, script, .. } = self;
+        let Some((transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {
+            return cx.abort(origin, fault);
+        };
+        ReceiversOp { origin, request, deadline, transaction, channels }.begin(cx, redis, notices);
+        None
     }
 
     fn on_timer(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
@@ -296,7 +416,7 @@ impl TransactionOp {
         match self.run_here(cx, it) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
-            Err(fault) => cx.abort(self.origin, fault),
+            Err(fault) => self.fail(cx, redis, fault),
         }
     }
 
@@ -313,6 +433,8 @@ impl TransactionOp {
             cx.random.random(),
             layout.feature_level,
         );
+        let time_us = cx.clocks.script_time_us(cx.now, transaction.statements.len());
+        let environment = Environment { time_us, ..environment };
         let stored = |key| reads.get(key).and_then(|read| Stored::of(&read.siblings, read.merge));
         let mut keyspace =
             Keyspace::new(environment, transaction.keys.iter().map(|key| (key, stored(key))));
@@ -320,7 +442,10 @@ impl TransactionOp {
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {
             Ok(value) => value,
-            Err(Stop::Aborted(fault)) => return Err(fault),
+            Err(Stop::Aborted(fault)) => {
+                self.script = Some(transaction);
+                return Err(fault);
+            }
             Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
             // Its retry could begin with another key, and so miss the first result.
             Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
@@ -371,7 +496,8 @@ impl TransactionOp {
     }
 
     /// Sends the transaction to the log of its partition.
-    fn submit(&self, cx: &mut Context<'_>, transaction: Transaction) -> Result<(), Fault> {
+    fn submit(&mut self, cx: &mut Context<'_>, transaction: Transaction) -> Result<(), Fault> {
+        self.script = transaction.has_script.then(|| transaction.clone());
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         log_requests::submit_keyed(cx, cx.origin_of(self.id, COMMIT), self.request(cx, op))
     }

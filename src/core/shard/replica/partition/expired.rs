@@ -43,7 +43,7 @@ impl ExpiredKeys {
         }
     }
 
-    pub(super) fn contains(&self, token: Token) -> bool {
+    pub(crate) fn contains(&self, token: Token) -> bool {
         self.keys.contains_key(&token)
     }
 

@@ -14,9 +14,11 @@ mod expired;
 pub(crate) mod expiry;
 #[cfg(test)]
 mod laws;
+pub(crate) mod locks;
 pub(crate) mod member_counts;
 pub(crate) mod open_rounds;
 pub(crate) mod owned;
+pub(crate) mod recent;
 mod removals;
 mod retry_markers;
 pub(crate) mod schedule;
@@ -45,6 +47,7 @@ use dot_log::DotLog;
 use doubt::Doubt;
 use dropped::DroppedHeads;
 use expiry::Horizon;
+use locks::Locks;
 use open_rounds::OpenRounds;
 use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
@@ -113,7 +116,8 @@ pub(crate) struct Partition {
     pub(crate) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.
     pub(crate) doubt: Doubt,
-    pub(crate) open_rounds: OpenRounds,
+    open_rounds: OpenRounds,
+    pub(crate) locks: Locks,
     pub(crate) dropped: DroppedHeads,
     pub(crate) undo: UndoLog,
     /// The ring epoch in which this shard took the partition over.
@@ -298,6 +302,7 @@ impl Partition {
         self.former_clock = None;
         self.claimed = None;
         self.has_orphans = false;
+        self.locks.release(&self.clock, None);
     }
 
     /// Records the put that stored the whole clock.
@@ -488,6 +493,12 @@ impl Partition {
     pub(crate) fn take_collectable(&mut self) -> Vec<Token> {
         if !self.may(Duty::Purge) || self.comparison.is_some() {
             return Vec::new();
+        }
+        if !self.locks.is_empty() {
+            // The value of an intent arrives long after the round that it names.
+            self.retries.postpone(|token, marker| {
+                self.locks.is_unread || self.locks.rounds(token).any(|it| it.is_named_by(marker))
+            });
         }
         let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);
         sometimes!("a retry marker was settled", !settled.is_empty());

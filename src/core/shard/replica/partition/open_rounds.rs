@@ -7,6 +7,7 @@
 use smallvec::SmallVec;
 
 use super::Partition;
+use super::locks::Keys;
 use super::write::Seen;
 use crate::causality::{Dot, Object, RoundId};
 use crate::hash::Token;
@@ -31,11 +32,7 @@ struct Round {
 }
 
 impl OpenRounds {
-    /// Notes the read and the entry of a broadcast.
-    pub(crate) fn on_append(&mut self, append: &Append) {
-        if let Some(entry) = &append.entry {
-            self.on_entry(append.ballot, entry);
-        }
+    fn on_read(&mut self, append: &Append) {
         let Some((serial, keys)) = &append.read else { return };
         if planted(ExtraBug::DeleteKnowsOnlyVotes) {
             return;
@@ -50,21 +47,12 @@ impl OpenRounds {
         self.insert(position, None, keys.iter().map(|(key, _)| (key.token, id)));
     }
 
-    pub(crate) fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
+    fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
         let keys = items.iter().filter_map(|item| {
             let value = item.object.entries.iter().find(|it| item.dots.last() == Some(&it.dot))?;
             Some((item.key.token, value.round()?))
         });
         self.insert((ballot, head.id.index), Some(head.last), keys);
-    }
-
-    /// Adds a pending marker for each round that may write a key.
-    pub(crate) fn mark(&self, token: Token, object: &mut Object) {
-        self.of(token).for_each(|id| object.ctx.raise_to(id.pending_marker()));
-    }
-
-    pub(crate) fn concern(&self, token: Token) -> bool {
-        self.of(token).next().is_some()
     }
 
     fn of(&self, token: Token) -> impl Iterator<Item = RoundId> {
@@ -92,6 +80,30 @@ impl OpenRounds {
 }
 
 impl Partition {
+    /// Notes the read and the entry of a broadcast.
+    pub(crate) fn on_append(&mut self, append: &Append) {
+        if let Some(entry) = &append.entry {
+            self.on_entry(append.ballot, entry);
+        }
+        self.open_rounds.on_read(append);
+    }
+
+    pub(crate) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {
+        self.open_rounds.on_entry(ballot, entry);
+        self.locks.on_entry(ballot, entry);
+    }
+
+    /// Adds a pending marker for each round or intent that may write a key.
+    pub(crate) fn mark_open_rounds(&self, token: Token, object: &mut Object) {
+        for id in self.open_rounds.of(token).chain(self.locks.rounds(token)) {
+            object.ctx.raise_to(id.pending_marker());
+        }
+    }
+
+    pub(crate) fn has_open_round(&self, token: Token) -> bool {
+        self.open_rounds.of(token).next().is_some() || self.locks.cover(Keys::At(token))
+    }
+
     /// Forgets the rounds that are applied here or can no longer be decided, given the `latest`
     /// broadcast of a leader.
     pub(crate) fn close_rounds(&mut self, latest: Option<&Append>) {
@@ -107,6 +119,9 @@ impl Partition {
         let is_open =
             |it: &Round| !it.last.is_some_and(has_applied) && applied() < Some(it.position);
         self.open_rounds.0.retain(is_open);
+        if !self.locks.is_empty() {
+            self.locks.release(&self.clock, applied());
+        }
     }
 
     /// Prepares the object of a delete, or of a value with a TTL. Any other value needs no marker,
@@ -117,12 +132,13 @@ impl Partition {
         seen: &Seen,
         is_delete: bool,
     ) {
-        if self.open_rounds.0.is_empty() && !held.ctx.has_pending_markers() {
+        if self.open_rounds.0.is_empty() && self.locks.is_empty() && !held.ctx.has_pending_markers()
+        {
             return;
         }
         // Any other write says exactly what it replaces.
         if matches!(seen, Seen::All | Seen::Only(_)) {
-            self.open_rounds.mark(token, held);
+            self.mark_open_rounds(token, held);
         }
         let spares_siblings =
             seen.vector().is_some() && !held.entries.iter().all(|it| seen.replaces(it));

@@ -10,10 +10,12 @@ use smallvec::SmallVec;
 
 use super::chunk_owners::Owners;
 use super::expiry::ExpirySchedule;
+use super::recent::RecentChanges;
 use super::stream::{ChangeStream, Changed};
-use crate::causality::{Actor, Dot, PartitionClock};
+use crate::causality::{Actor, Dot, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::prefetch;
+use crate::shard::protocol::ledger::Ledger;
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Seq};
 use crate::shard::replica::{
     Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
@@ -31,14 +33,20 @@ pub(crate) struct Partitions {
     /// The purge schedule for all stored records.
     pub(crate) expiring: ExpirySchedule,
     pub(crate) stream: ChangeStream,
+    /// `None` while no client tracks keys.
+    pub(crate) recent: Option<Box<RecentChanges>>,
     pub(crate) chunked: Owners,
     /// Tokens with a corrupt record for which no other replica held a key, and that have not been
     /// written since.
     pub(crate) unclaimed: BTreeSet<Token>,
     /// The partitions whose trees were just torn or became whole, until their logs are woken.
     pub(crate) torn: Vec<PartitionId>,
-    /// The partitions whose round markers need a barrier, until their logs are asked for one.
+    /// The partitions whose round markers or locks need a barrier, until their logs are asked.
     pub(crate) awaiting_barrier: Vec<PartitionId>,
+    /// Whether a lock may have ended since the waiting requests were last looked at.
+    pub(crate) has_unlocked: bool,
+    /// The number of intents in all ledgers.
+    pub(crate) open_intents: usize,
     /// The current anti-entropy round, which separates old events from those still in flight.
     pub(crate) round: u32,
     /// The events that the dot logs may still take until the next round, all together.
@@ -119,7 +127,18 @@ impl Partitions {
     /// Gives up a partition.
     pub(crate) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
         let index = self.index(id);
-        self.by_index.get_mut(index)?.take()
+        self.by_index.get_mut(index)?.take().inspect(|it| self.open_intents -= it.locks.stored())
+    }
+
+    /// Makes the locks of a partition those of its stored ledger.
+    #[cold]
+    pub(crate) fn follow_ledger(&mut self, id: PartitionId, ledger: &Object) {
+        let Some(Partition { locks, clock, .. }) = self.owned_mut(id) else { return };
+        let before = locks.stored();
+        locks.on_ledger(ledger);
+        locks.release(clock, None);
+        let after = locks.stored();
+        (self.open_intents, self.has_unlocked) = (self.open_intents + after - before, true);
     }
 
     /// Mints under `actor` from now on, in every partition.
@@ -173,11 +192,16 @@ impl Partitions {
             ids.push(record.partition);
             if record.key.bucket == BATCH_LOG_BUCKET {
                 self.batch_logs.push((record.key.clone(), !record.object.entries.is_empty()));
+            } else if Ledger::is_key(&record.key) {
+                self.follow_ledger(record.partition, &record.object);
             }
             if record.object.is_void() {
                 deleted.push(record.key.token);
             }
             self.expiring.track(record);
+            if let Some(recent) = &mut self.recent {
+                recent.on_put(record);
+            }
             self.unclaimed.remove(&record.key.token);
             let (round, mut spare) = (self.round, self.dot_log_spare);
             let owned = self.owned_mut(record.partition);
@@ -205,6 +229,10 @@ impl Partitions {
         for id in ids.drain(..) {
             let partition = self.owned_mut(id).expect("it is owned, see above");
             partition.on_put(seq);
+            if !partition.locks.is_empty() {
+                partition.locks.release(&partition.clock, None);
+                self.has_unlocked = true;
+            }
         }
         self.ids = ids;
         seq
@@ -221,6 +249,9 @@ impl Partitions {
         let (id, token, is_deleted) = (record.partition, record.key.token, record.object.is_void());
         if is_deleted {
             self.expiring.expired.remove_key(&record.key);
+        }
+        if Ledger::is_key(&record.key) {
+            self.follow_ledger(id, &record.object);
         }
         self.chunked.counts.on_put(token);
         let seq = Self::store_hint(table, record);

@@ -90,6 +90,15 @@ impl RetryMarkers {
         self.markers.range_mut(first..=last).for_each(|(_, stage)| *stage = Stage::New);
     }
 
+    /// Takes the round markers that are still needed out of the current stability check.
+    pub(super) fn postpone(&mut self, is_needed: impl Fn(Token, Dot) -> bool) {
+        for (&(token, marker), stage) in &mut self.markers {
+            if *stage == Stage::Checking && marker.is_round_marker() && is_needed(token, marker) {
+                *stage = Stage::New;
+            }
+        }
+    }
+
     /// The markers of a token's keys, including recently settled ones.
     pub(crate) fn of(&self, token: Token) -> impl Iterator<Item = Dot> {
         let from = self.markers.range((token, Dot::default())..);

@@ -98,6 +98,15 @@ pub(crate) enum WriteEffect {
     Nothing(Box<ReplicaItem>, Option<Box<Record>>),
 }
 
+impl WriteEffect {
+    pub(crate) fn key(&self) -> &Key {
+        match self {
+            Self::Change(record) => &record.key,
+            Self::Nothing(item, _) => &item.key,
+        }
+    }
+}
+
 impl Minted {
     /// The result of a write that has no context and returns no old value.
     pub(crate) fn plain(effect: WriteEffect, dot: Dot, existed: bool, siblings: usize) -> Self {

@@ -23,11 +23,13 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{SHARDS_MAX, TIMEOUT_MS_MAX, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
+use crate::shard::calls::held::Waits;
 use crate::shard::calls::{Context, Fetch, Waiting, fetch};
 use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, faults};
 use crate::shard::replica::{
     Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
 };
+use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
 
 /// Maximum lock requests per batch: one for each shard.
@@ -307,7 +309,8 @@ impl BatchLocks {
         }
     }
 
-    /// Writes this part, now that every shard holds its locks.
+    /// Writes this part, now that every shard holds its locks. If a transaction has locked one of
+    /// its keys, the report answers the `Hold`, and `call` is acknowledged once they are free.
     pub(crate) fn on_apply(
         &mut self,
         cx: &mut Context<'_>,
@@ -322,6 +325,9 @@ impl BatchLocks {
         let part = self.parts.remove(&batch).expect("a part is locked before it is applied");
         assert!(part.left.is_empty(), "a batch is applied when all its keys are held");
         let tokens = part.tokens();
+        let changes = part.taken.iter().map(|(change, _)| change);
+        let waits: Waits =
+            changes.filter_map(|it| holds::wait_of_write(cx, it.partition(), it.key())).collect();
         let mut records = Records::with_capacity(part.taken.len());
         let mut items = Vec::new();
         let mut unchanged = None;
@@ -340,7 +346,12 @@ impl BatchLocks {
         let group = (parts > 1).then_some(Group { id: batch, parts });
         let depends_on = cx.partitions.store(cx.table, records, group);
         cx.queues.unlock(tokens);
-        cx.send_local(depends_on, Message::Applied { call, items });
+        if waits.is_empty() {
+            cx.send_local(depends_on, Message::Applied { call, items });
+        } else {
+            cx.send_local(depends_on, Message::Applied { call: part.address.call, items });
+            holds::ack_later(cx, (from, call), (waits, depends_on), TIMEOUT_MS_MAX);
+        }
     }
 
     /// Releases the locks of an aborted batch.

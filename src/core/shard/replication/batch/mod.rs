@@ -20,6 +20,7 @@ mod pre_read;
 
 use std::collections::BTreeSet;
 
+use super::holds::LockedReplicas;
 use super::key_events::of_batch_item;
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
@@ -31,7 +32,7 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::BATCHES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::{
-    CallState, Collector, Context, Event, Next, Operation, OperationId, Responder, order,
+    Collector, Context, Event, Next, Operation, OperationId, Responder, order,
 };
 use crate::shard::protocol::{
     CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded, remaining_ms_ceil,
@@ -54,6 +55,9 @@ pub(crate) struct BatchOp {
     /// The shards that take part, in ascending order.
     parts: Vec<Part>,
     stage: Stage,
+    /// The parts that have met the lock of a transaction, less those that are free again. A part's
+    /// two reports may come in either order.
+    locked_parts: i8,
 }
 
 /// One shard's share of a batch.
@@ -87,6 +91,7 @@ struct Writing {
     consistency: Demand,
     /// What the other replicas merge. It is kept for those that a ring change may add.
     items: Vec<(PartitionId, ReplicaItem)>,
+    locked: LockedReplicas,
     /// The resulting dots, if a session needs them.
     events: Option<Vec<(PartitionId, Dot)>>,
     /// The request to forward if a local shard refuses, and the nodes that could take it.
@@ -104,6 +109,8 @@ enum Stage {
     Applying { left: usize, items: Vec<(PartitionId, ReplicaItem)> },
     /// Replicating: the other replicas have been sent their items.
     Replicating { replicas: Collector },
+    /// A merge is durable, and its last acknowledgement waits for a transaction.
+    Held,
 }
 
 /// Starts a client's batch.
@@ -326,6 +333,7 @@ fn lead_batch(
         replica_sets,
         consistency,
         items,
+        locked: LockedReplicas::default(),
         events,
         elsewhere,
     };
@@ -372,7 +380,7 @@ fn begin_locking(
     let id = cx.operations.open();
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let stage = reads.map_or(Stage::Locking { last: 0 }, Stage::Reading);
-    let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage };
+    let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage, locked_parts: 0 };
     operation.start(cx);
     cx.wait(id, Some(Box::new(operation)));
 }
@@ -392,7 +400,13 @@ impl Operation for BatchOp {
                 self.on_held(cx, by.request_index, refusal)
             }
             Event::Answer(by, Message::Applied { items, .. }) if cx.view.is_me(by.from) => {
+                self.locked_parts += i8::from(by.request_index < HOLD_REQUESTS);
                 self.on_applied(cx, items)
+            }
+            Event::Answer(by, Message::ReplicateAck { .. })
+                if (HOLD_REQUESTS..FIRST_REPLICA_REQUEST).contains(&by.request_index) =>
+            {
+                self.on_part_free(cx, by.from)
             }
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) => {
                 self.on_ack(cx, by, refusal)
@@ -464,10 +478,29 @@ impl BatchOp {
         match &self.goal {
             Goal::Merge { node, call } => {
                 sometimes!("a replicated batch was merged");
+                let is_locked = self.locked_parts > 0;
+                cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::LOCKED));
+                (self.stage, self.bytes) = (Stage::Held, 0);
+                let has_timed_out = self.deadline == Mono(u64::MAX);
+                (is_locked && !has_timed_out).then_some(self)
+            }
+            Goal::Write(_) => self.replicate(cx, items),
+        }
+    }
+
+    /// Handles a shard's report that the transactions on its keys have ended.
+    fn on_part_free(mut self: Box<Self>, cx: &mut Context<'_>, me: NodeId) -> Next<Self> {
+        self.locked_parts -= 1;
+        match (&mut self.goal, &self.stage, self.locked_parts) {
+            (Goal::Merge { node, call }, Stage::Held, 0) => {
                 cx.ack(Seq(0), *node, *call, None);
                 None
             }
-            Goal::Write(_) => self.replicate(cx, items),
+            (Goal::Write(writing), Stage::Replicating { .. }, 0) => {
+                writing.locked.remove(me);
+                self.advance(cx)
+            }
+            _ => Some(self),
         }
     }
 
@@ -488,12 +521,15 @@ impl BatchOp {
             }
             return Some(self);
         }
-        let Stage::Replicating { replicas } = &mut self.stage else { return Some(self) };
-        // A repeated acknowledgement counts once.
-        if !replicas.record(by.counted_from(FIRST_REPLICA_REQUEST), CallState::of(refusal, ())) {
+        let (Goal::Write(writing), Stage::Replicating { replicas }) =
+            (&mut self.goal, &mut self.stage)
+        else {
             return Some(self);
-        }
-        self.advance(cx)
+        };
+        // A repeated acknowledgement counts once.
+        let is_news = refusal.is_none() && writing.locked.remove(by.from)
+            || writing.locked.record(replicas, by.counted_from(FIRST_REPLICA_REQUEST), refusal);
+        if is_news { self.advance(cx) } else { Some(self) }
     }
 
     /// Handles the deadline.
@@ -511,7 +547,14 @@ impl BatchOp {
                 self.deadline = Mono(u64::MAX);
                 Some(self)
             }
-            Stage::Replicating { ref replicas } => self.give_up(cx, &replicas.problems(cx.view)),
+            Stage::Replicating { ref replicas } => {
+                if !matches!(&self.goal, Goal::Write(it) if it.is_locked(cx.view, replicas)) {
+                    return self.give_up(cx, &replicas.problems(cx.view));
+                }
+                self.answer_unknown(cx, LockedReplicas::DETAIL);
+                None
+            }
+            Stage::Held => None,
         }
     }
 
@@ -615,7 +658,10 @@ impl BatchOp {
             let message = Message::ReplicateBatch { call, partition, left_ms, items };
             cx.send(Seq(0), node, message);
         }
-        writing.items = items;
+        (writing.items, writing.locked) = (items, LockedReplicas::default());
+        if let Some(me) = cx.view.me().filter(|_| self.locked_parts > 0) {
+            writing.locked.insert(me);
+        }
         let replicas = Collector::of_all(replicas, cx.now.mono, self.deadline);
         self.stage = Stage::Replicating { replicas };
         self.advance(cx)
@@ -635,7 +681,7 @@ impl BatchOp {
                 .iter()
                 .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
-        if has_quorums(Collector::has_answered) {
+        if has_quorums(Collector::has_answered) && !writing.is_locked(cx.view, replicas) {
             if cx.partitions.stream.wants_key_events {
                 let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
                 key_events::announce(cx, Seq(0), key_events.collect());
@@ -674,6 +720,14 @@ impl BatchOp {
     /// The batch's id within this node.
     fn batch(&self, cx: &Context<'_>) -> u64 {
         cx.operations.call(self.id, 0).0
+    }
+}
+
+impl Writing {
+    /// Whether the reply must wait for the end of a transaction.
+    fn is_locked(&self, view: &ShardView, replicas: &Collector) -> bool {
+        let delay = |set: &ReplicaSet| self.locked.delay(view, (self.consistency, set), replicas);
+        !self.locked.is_empty() && self.replica_sets.iter().any(delay)
     }
 }
 

@@ -8,9 +8,11 @@ use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
+use crate::shard::replica::Keys;
 use crate::shard::replica::partition::dot_log::{ReplicaMask, bit};
 use crate::shard::replica::partition::expiry::{Horizon, idle_metadata, idle_since_ms};
 use crate::shard::replica::partition::stability::Stability;
+use crate::shard::replication::holds;
 use crate::shard::view::{Demand, Quorum};
 
 /// The longest pause before a purge that has to wait is attempted again, in milliseconds.
@@ -29,6 +31,10 @@ pub(crate) fn of(
         // An expired value must still hide what an open round of the log writes.
         let is_due = object.expiries().any(|at_ms| at_ms <= now.unix_ms);
         return Horizon { retry_ms: is_due.then_some(CLOCK_RETRY_MS_MAX), ..Horizon::at(0) };
+    }
+    if object.has_expiry() && holds::postpones(cx, partition, Keys::At(key.token)) {
+        // The transaction may have extended its life, and would take a purge for a delete.
+        return Horizon { retry_ms: Some(EXPIRY_CHECK_MS), ..Horizon::at(0) };
     }
     let purge_ms = cx.clocks.purge_ms(now);
     let due_ms = purge_ms.saturating_sub(EXPIRED_KEPT_MS);

@@ -92,6 +92,12 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
             }
         };
         cx.partitions.chunked.on_examined(&key, &object);
+        if let Some(recent) = &mut cx.partitions.recent
+            && object.expiries().any(|at_ms| at_ms <= cx.now.unix_ms)
+            && !cx.partitions.expiring.expired.contains(token)
+        {
+            recent.on_change(&key, &[]);
+        }
         let horizon = horizon::of(cx, partition, (&key, &object));
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         match owned.purged(key.clone(), &object, &horizon) {

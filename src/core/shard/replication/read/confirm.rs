@@ -17,7 +17,8 @@ use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
 use crate::shard::protocol::{
     CallId, Message, Origin, ReadAnswer, Seq, Ticket, remaining_ms_floor,
 };
-use crate::shard::replica::Duty;
+use crate::shard::replica::{Duty, Keys};
+use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, Local};
 use crate::shard::view::{Demand, KeyPlacement, Quorum};
 use crate::time::Mono;
@@ -230,7 +231,8 @@ fn read_settled(
 ) -> Option<(Object, Seq)> {
     cx.partitions
         .able_to(Duty::ServeReads, partition)
-        .filter(|it| !it.doubt.concerns(it, Some(key.token)))?;
+        .filter(|it| !it.doubt.concerns(it, Some(key.token)))
+        .filter(|it| !holds::delays_read(it, Keys::At(key.token)))?;
     match serve::read_local(cx, partition, key, full_up_to, false) {
         Local::Answer(ReadAnswer::Object(object), depends_on) => Some((object, depends_on)),
         Local::Answer(..) | Local::Blocked => None,

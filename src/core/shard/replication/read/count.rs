@@ -11,7 +11,6 @@
 //! same replicas would find nothing.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use super::occupancy::OccupancyOp;
 use super::partition_query::PartitionQuery;
@@ -50,8 +49,8 @@ pub(crate) struct CountOp {
     survey: Option<Survey>,
     /// The partitions that are still to be queried, the next one last.
     remaining: Vec<u32>,
-    /// The numbers of the partitions that may have keys.
-    partitions: Range<u32>,
+    /// All partitions to count, in the same order.
+    partitions: Vec<u32>,
     sum: u64,
 }
 
@@ -120,7 +119,7 @@ impl Operation for CountOp {
             Event::RingChange => {
                 // The replica sets may have changed, so count again from the start.
                 (self.id, self.sum) = (cx.operations.open(), 0);
-                self.remaining = self.partitions.clone().rev().collect();
+                self.remaining.clone_from(&self.partitions);
                 self.open.clear();
                 cx.start(self.id, self, Self::advance);
                 return None;
@@ -148,6 +147,13 @@ impl CountOp {
             OccupancyOp::begin(cx, origin, question, deadline);
             return Ok(());
         }
+        let mut partitions: Vec<u32> = partitions.rev().collect();
+        if request.variation == Some(Variation::OwnSlots) && !cx.view.has_primary() {
+            partitions.retain(|&number| {
+                let id = PartitionId(u16::try_from(number).expect("it numbers a partition"));
+                cx.view.replicas(id).iter().copied().find(|&it| cx.view.reaches(it)) == cx.view.me()
+            });
+        }
         let id = cx.operations.open();
         let operation = Self {
             id,
@@ -160,7 +166,7 @@ impl CountOp {
             silent: Stragglers::known(cx),
             open: BTreeMap::new(),
             survey: Survey::begin(cx, id, question, deadline),
-            remaining: partitions.clone().rev().collect(),
+            remaining: partitions.clone(),
             partitions,
             sum: 0,
         };

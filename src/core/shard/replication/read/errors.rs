@@ -51,6 +51,8 @@ impl ReadOp {
             };
             Some(format!("{} {why}", view.name(call.node)))
         });
-        unusable.chain(self.replicas.problems_of(view, self.quorum(view))).collect()
+        let lock = (self.was_locked && self.replicas.is_waiting())
+            .then(|| String::from("an unfinished transaction had locked the key"));
+        unusable.chain(self.replicas.problems_of(view, self.quorum(view))).chain(lock).collect()
     }
 }

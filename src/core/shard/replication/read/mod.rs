@@ -23,6 +23,7 @@ pub(crate) mod survey;
 use bytes::Bytes;
 
 use super::dedup::late_writes::LATE_MS;
+use super::holds;
 use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
 use crate::api::collection::Kind;
@@ -40,7 +41,7 @@ use crate::shard::calls::{
     Responder, order,
 };
 use crate::shard::protocol::{Late, Message, Nack, Origin, ReadAnswer, Seq, Witness};
-use crate::shard::replica::Partition;
+use crate::shard::replica::{Keys, Partition};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::Mono;
 
@@ -72,6 +73,8 @@ pub(crate) struct ReadOp {
     has_substitutes: bool,
     /// Whether a ring change gives the partition holders besides its replicas.
     has_other_holders: bool,
+    /// Whether a transaction had locked the key at this replica when the read began.
+    was_locked: bool,
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
@@ -148,11 +151,14 @@ fn begin_avoiding(
     let session = session.map(|session| Box::new(session.seen.clone()));
     cx.latency.earn_hedge();
     let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
-    let wants_context = request.context || pending_write.is_some();
+    let (context, wants_context) = (request.context, request.context || pending_write.is_some());
     let full_up_to = outline::wanted_bytes(cx.view, request);
+    let owned = cx.partitions.owned(place.partition);
+    let was_locked = owned.is_some_and(|it| holds::delays_read(it, Keys::At(key.token)));
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
-        && cx.partitions.owned(place.partition).is_some()
+        && owned.is_some()
+        && !(was_locked && quorum.awaits_intents())
         && cx.view.serves(place.partition)
         && (durable_on == 0 || cx.view.joint_replicas(place.partition).is_none())
         && let Local::Answer(ReadAnswer::Object(object), depends_on) =
@@ -165,7 +171,6 @@ fn begin_avoiding(
         if knows_all || planted(Bug::SessionIgnored) {
             let depends_on = depends_on.max(clocks_at);
             let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
-            let context = request.context;
             let completed =
                 Completed { origin, key, place, deadline, depends_on, context, unsettled };
             completed.show(cx, object, pending_write);
@@ -178,7 +183,7 @@ fn begin_avoiding(
         key: key.clone(),
         place: *place,
         consistency: Demand::of_read(request),
-        context: request.context,
+        context,
         durable_on,
         wants_outlines: full_up_to == OUTLINE_ONLY,
         replicas: Collector::new(order::for_read(cx, quorum, late), deadline),
@@ -186,6 +191,7 @@ fn begin_avoiding(
         repairing: None,
         has_substitutes: false,
         has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
+        was_locked,
         confirming: None,
         pending_write,
         session,
@@ -247,6 +253,10 @@ impl ReadOp {
         }
         let Some(call) = self.replicas.call_of(by) else { return Some(self) };
         let is_stale = self.pending_write.is_some() && now.ms_since(call.sent) >= LATE_MS.into();
+        if is_stale && self.was_locked {
+            let replicas = order::for_read(cx, self.quorum(cx.view), None);
+            return self.restart(cx, replicas);
+        }
         if !call.is_open() || is_stale {
             return Some(self);
         }
@@ -345,11 +355,17 @@ impl ReadOp {
     fn ask_again(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
         let now = cx.now.mono;
         let partition = self.place.partition;
+        let is_hurried = |it: &PendingWrite| !it.awaits_intents(cx.view, &self.place.replica_set);
+        let passes_lock = self.was_locked && self.pending_write.as_ref().is_some_and(is_hurried);
         // A lost record is replaced by what the others answer, whatever the level.
-        let is_settled =
-            must_settle(self.consistency, self.quorum(cx.view)) || self.count(is_unknown) > 0;
-        let is_in_doubt =
-            |owned: &Partition| is_settled && owned.doubt.concerns(owned, Some(self.key.token));
+        let is_settled = must_settle(self.consistency, self.quorum(cx.view)) && !passes_lock
+            || self.count(is_unknown) > 0;
+        let token = self.key.token;
+        let is_in_doubt = |owned: &Partition| {
+            is_settled
+                && (owned.doubt.concerns(owned, Some(token))
+                    || holds::delays_read(owned, Keys::At(token)))
+        };
         let call = &mut self.replicas[request_index];
         call.repeat(now);
         if cx.view.is_me(call.node)
@@ -630,9 +646,9 @@ impl From<ReadAnswer> for State {
     }
 }
 
-/// Whether a read must see the writes that a majority has only voted for.
+/// Whether a read must see the writes that a majority has only voted for or prepared.
 fn must_settle(demand: Demand, quorum: Quorum<'_>) -> bool {
-    !demand.is_local() && quorum.size() > 1
+    !demand.is_local() && quorum.size() > 1 || quorum.awaits_intents()
 }
 
 /// The replicas on which a result must be durable before it is shown.

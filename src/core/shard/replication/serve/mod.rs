@@ -10,7 +10,7 @@ pub(crate) mod survey;
 use sha2::{Digest, Sha256};
 
 use super::batch::log::is_log_of_deletes;
-use super::{anti_entropy, batch, undo};
+use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Cause};
 use crate::causality::{Actor, ActorExt, Dot, Entry, NodeId, Object, PartitionClock};
@@ -85,6 +85,8 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         sometimes!("a timestamp too far ahead was not adopted");
         cx.counters.clock_skews += 1;
     }
+    // A write or a read repair has one key that transactions can use.
+    let wait = items.first().and_then(|it| holds::wait_of_merge(cx, partition, &it.key, cause));
     let mut records = Records::with_capacity(items.len());
     for (mut item, stored) in items.into_iter().zip(stored) {
         if repair
@@ -109,7 +111,12 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
     } else {
         cx.partitions.store(cx.table, records, None)
     };
-    cx.ack(depends_on, from, call, None);
+    if wait.is_none() || cause == Cause::Write {
+        cx.ack(depends_on, from, call, wait.map(|_| Nack::LOCKED));
+    }
+    if let Some(wait) = wait {
+        holds::ack_later(cx, (from, call), ([wait].into(), depends_on), left_ms);
+    }
     // These writes had known dots and still removed values. They predate a loss of data at their
     // leader, which has since been given those values back. The other replicas hold them too.
     anti_entropy::send_to_holders(cx, partition, depends_on, &late);
@@ -201,7 +208,7 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
         let message = Message::ReadReply { call, answer, witness: None };
         return cx.send(depends_on, from, message);
     }
-    let is_open = |owned: &Partition| owned.open_rounds.concern(key.token);
+    let is_open = |owned: &Partition| owned.has_open_round(key.token);
     let reports_rounds = write.is_some() && cx.partitions.owned(partition).is_some_and(is_open);
     // A digest has no room for markers.
     let full_up_to = if reports_rounds && full_up_to > 0 { u32::MAX } else { full_up_to };
@@ -211,7 +218,7 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
                 && let ReadAnswer::Object(object) = &mut answer
                 && let Some(owned) = cx.partitions.owned(partition)
             {
-                owned.open_rounds.mark(key.token, object);
+                owned.mark_open_rounds(key.token, object);
             }
             let (witness, clocks_at) = session_clocks(cx, partition, key, session.as_deref());
             let message = Message::ReadReply { call, answer, witness };

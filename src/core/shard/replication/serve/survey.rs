@@ -5,8 +5,8 @@ use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::survey::{Body, Finding, Report, Subject, SurveyMessage};
-use crate::shard::replica::{Duty, has_records};
-use crate::shard::replication::AntiEntropy;
+use crate::shard::replica::{Duty, Keys, has_records};
+use crate::shard::replication::{AntiEntropy, holds};
 
 /// Reports on the partitions in question that this shard can serve.
 pub(crate) fn on_request(
@@ -18,6 +18,7 @@ pub(crate) fn on_request(
     let Body::Ask { shard, ref partitions, subject } = message.body else { return };
     let ring_size = cx.view.layout().map_or(1, |layout| layout.partitions);
     let duty = if subject == Subject::Clocks { Duty::BeSource } else { Duty::ServeReads };
+    let keys = if let Subject::Bucket(bucket) = subject { Keys::Of(bucket) } else { Keys::All };
     let (mut reports, mut depends_on) = (Vec::new(), Seq(0));
     for owned in cx.partitions.iter() {
         let partition = owned.id();
@@ -38,8 +39,8 @@ pub(crate) fn on_request(
                 Finding::Clock(Box::new((owned.clock().clone(), equal_ms)))
             }
         };
-        let (events, is_in_doubt) = (owned.clock().events(), owned.doubt.concerns(owned, None));
-        reports.push(Report { partition, events, is_in_doubt, finding });
+        let is_in_doubt = owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys);
+        reports.push(Report { partition, events: owned.clock().events(), is_in_doubt, finding });
         depends_on = depends_on.max(owned.newest());
     }
     let answer = Body::Answer { reports, shards: cx.partitions.shards() };

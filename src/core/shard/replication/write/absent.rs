@@ -24,7 +24,7 @@ pub(super) fn answer_delete(
     let is_read = place.replica_set.len() == 1
         && !needs_dot
         && !is_in_index(cx.table, key.token)
-        && !owned.open_rounds.concern(key.token)
+        && !owned.has_open_round(key.token)
         && cx.view.joint_replicas(place.partition).is_none()
         && !cx.view.is_convergent(key.bucket)
         && cx.view.has_level_5();

@@ -90,7 +90,8 @@ fn commit_with_chunks(
         Err(Miss::Corrupt) => Err(Fault::Damaged { damaged: 1 }),
         Err(Miss::Blocked(token)) => {
             let (request, asked) = (Box::new(request.clone()), Asked::Chunks(gathered));
-            cx.park(token, Waiting::Suspended(Box::new(PreRead { origin, request, place, asked })));
+            let pre_read = PreRead { origin, wait_ms: request.left_ms, request, place, asked };
+            cx.park(token, Waiting::Suspended(Box::new(pre_read)));
             Ok(Admission::Asking)
         }
     }

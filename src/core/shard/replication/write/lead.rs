@@ -228,7 +228,8 @@ fn load(
         && !found.iter().flat_map(|it| &it.entries).any(Entry::is_reset);
     // A pre-read's result is stored with the local values, unless all are being deleted.
     let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
-    let replaced = if needs_value { None } else { replaced(cx.table, request, &write.seen) };
+    let is_read = needs_value || value.is_some() && must_outrank(cx, &write.place, key);
+    let replaced = if is_read { None } else { replaced(cx.table, request, &write.seen) };
     let held = match replaced {
         Some(replaced) => Some(Versions { object: replaced, depends_on: Seq(0) }),
         None => local_versions(cx, write.place, key)?,
@@ -304,6 +305,14 @@ fn commit(cx: &mut Context<'_>, op: &Op, goal: Goal, write: Write, held: Version
     } else {
         super::apply(cx, goal, write, held.object, held.depends_on);
     }
+}
+
+/// Whether a new value needs the timestamp of the one that it replaces, which the index lacks. That
+/// timestamp may lie in the future, and a value from the log may be about to inherit it.
+#[inline]
+fn must_outrank(cx: &Context<'_>, place: &KeyPlacement, key: &Key) -> bool {
+    place.replica_set.len() > 1 && cx.is_timestamp_uncertain(key)
+        || cx.partitions.owned(place.partition).is_some_and(|it| it.has_open_round(key.token))
 }
 
 /// A key's object without its value, if this write replaces the value and does not return it. This

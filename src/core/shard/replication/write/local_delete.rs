@@ -43,7 +43,7 @@ pub(super) fn goes_to_log(
     }
     let (mut found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
     // A round that begins later may follow this very delete in the log.
-    owned.open_rounds.mark(super::parts(&request.op).0.token, &mut found);
+    owned.mark_open_rounds(super::parts(&request.op).0.token, &mut found);
     let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
     let delete = Box::new(LocalDelete { routing, request, found, deadline });
     log_requests::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()

@@ -19,6 +19,7 @@ pub(crate) mod sloppy_quorum;
 
 use bytes::Bytes;
 
+use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
 use crate::api::{
     Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
@@ -30,9 +31,10 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::Evaluated;
 use crate::redis::notifications::KeyEvent;
 use crate::seq::Seq;
+use crate::shard::calls::held::Wait;
 use crate::shard::calls::{
-    Call, CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder,
-    Waiting, Work, order,
+    Call, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Waiting,
+    Work, order,
 };
 use crate::shard::protocol::{Late, Message, Nack, Origin, ReplicaItem, Ticket, byte, unavailable};
 use crate::shard::replica::{Condition, Minted, Records, Write, WriteEffect};
@@ -42,6 +44,9 @@ use forward::ForwardOp;
 use pre_read::Asked;
 use sending::Sending;
 use sloppy_quorum::Fallbacks;
+
+/// The request index with which the leader's own replica says that the key is free.
+const OWN_REQUEST: usize = u16::MAX as usize;
 
 /// A write at its leader, waiting for acknowledgements.
 #[derive(Debug)]
@@ -59,6 +64,9 @@ pub(crate) struct WriteOp {
     result: Option<Box<Evaluated>>,
     /// The other holders. Its timer says when to stop relying on the relays in other sites.
     replicas: Collector,
+    locked: LockedReplicas,
+    /// The locks that the write has met at this replica.
+    wait: Option<Box<Wait>>,
     /// Set if fallback nodes may store hints in place of replicas.
     fallbacks: Option<Box<Fallbacks>>,
     /// Published when the write is acknowledged.
@@ -193,7 +201,7 @@ fn store_and_replicate(
     cx: &mut Context<'_>,
     goal: Goal,
     (minted, key_events): (Minted, Vec<KeyEvent>),
-    Extras { result, mut records, mut items }: Extras,
+    Extras { result, records, mut items }: Extras,
     stored_at: Seq,
 ) {
     let Goal { origin, place, request_id, needed, consistency, left_ms, previous, context } = goal;
@@ -224,26 +232,17 @@ fn store_and_replicate(
     let partition = place.partition;
     let is_joint = cx.view.joint_replicas(partition).is_some();
     let has_others = is_joint || place.replica_set.len() > 1;
-    let (depends_on, item) = match minted.effect {
-        WriteEffect::Change(record) => {
-            let owned = cx.partitions.owned(place.partition).expect("it minted this");
-            let item = has_others.then(|| owned.item(&record));
-            records.push(record);
-            (cx.partitions.store(cx.table, records, None), item)
-        }
-        WriteEffect::Nothing(item, Some(marked)) if !cx.is(Condition::DiskFull) => {
-            (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
-        }
-        // On a full disk, leave the retry marker to the other replicas.
-        WriteEffect::Nothing(item, _) => (stored_at, Some(*item)),
-    };
+    let wait = holds::wait_of_write(cx, partition, minted.effect.key())
+        .filter(|_| Quorum::new(cx.view, consistency, &place.replica_set).awaits_intents());
+    let (depends_on, item) =
+        store(cx, (minted.effect, records), stored_at, has_others || wait.is_some());
     let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
     let id = cx.operations.open();
     if let Some(item) = item {
         items.reserve_exact(1);
         items.insert(0, item);
     }
-    if !has_others || needed <= 1 && !is_joint {
+    if wait.is_none() && (!has_others || needed <= 1 && !is_joint) {
         if has_others {
             let replicas = &other_holders(cx, partition, deadline);
             Sending { id, partition, replicas, items: &items, depends_on, left_ms }
@@ -264,10 +263,35 @@ fn store_and_replicate(
         written,
         result,
         replicas: other_holders(cx, partition, deadline),
+        locked: LockedReplicas::default(),
+        wait: wait.map(Box::new),
         fallbacks: None,
         key_events,
     };
     cx.start(id, Box::new(operation), WriteOp::replicate);
+}
+
+/// Stores a write with other records. Returns its put, and its item if the caller `needs_item`.
+#[inline]
+fn store(
+    cx: &mut Context<'_>,
+    (effect, mut records): (WriteEffect, Records),
+    stored_at: Seq,
+    needs_item: bool,
+) -> (Seq, Option<ReplicaItem>) {
+    match effect {
+        WriteEffect::Change(record) => {
+            let owned = cx.partitions.owned(record.partition).expect("it minted this");
+            let item = needs_item.then(|| owned.item(&record));
+            records.push(record);
+            (cx.partitions.store(cx.table, records, None), item)
+        }
+        WriteEffect::Nothing(item, Some(marked)) if !cx.is(Condition::DiskFull) => {
+            (cx.partitions.store(cx.table, [marked].into(), None), Some(*item))
+        }
+        // On a full disk, leave the retry marker to the other replicas.
+        WriteEffect::Nothing(item, _) => (stored_at, Some(*item)),
+    }
 }
 
 fn other_holders(cx: &Context<'_>, partition: PartitionId, deadline: Mono) -> Collector {
@@ -299,6 +323,14 @@ impl Operation for WriteOp {
 impl WriteOp {
     /// Sends the write to the other holders of its partition, and waits for them.
     fn replicate(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if let Some(wait) = &self.wait
+            && let Some(me) = cx.view.me()
+        {
+            self.locked.insert(me);
+            let call = cx.operations.call(self.id, OWN_REQUEST);
+            let left_ms = self.replicas.left_ms(cx.now.mono);
+            holds::ack_later(cx, (me, call), ([**wait].into(), Seq(0)), left_ms);
+        }
         let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
         self.sending(cx.now.mono).replicate(cx, awaits_relays);
         if awaits_relays {
@@ -325,7 +357,10 @@ impl WriteOp {
             return Some(self);
         }
         sometimes!("a write in flight went on with other replicas");
-        others.skip(|node| self.replicas.has_answered(node));
+        // A replica that has a lock would acknowledge under the old id.
+        if std::mem::take(&mut self.locked).is_empty() {
+            others.skip(|node| self.replicas.has_answered(node));
+        }
         (self.id, self.replicas) = (cx.operations.open(), others);
         cx.start(self.id, self, Self::replicate);
         None
@@ -342,6 +377,14 @@ impl WriteOp {
         self.quorum(view).missing(|node| view.is_me(node) || has(&self.replicas, node))
     }
 
+    /// Whether the reply must wait for the end of a transaction.
+    fn is_locked(&self, view: &ShardView) -> bool {
+        let delay = |set| self.locked.delay(view, (self.consistency, set), &self.replicas);
+        !self.locked.is_empty()
+            && (delay(view.replicas(self.partition))
+                || view.joint_replicas(self.partition).is_some_and(delay))
+    }
+
     /// Handles an acknowledgement or refusal from a replica or fallback node.
     fn on_ack(
         mut self: Box<Self>,
@@ -349,13 +392,16 @@ impl WriteOp {
         by: Responder,
         refusal: Option<Nack>,
     ) -> Next<Self> {
+        if refusal.is_none() && self.locked.remove(by.from) {
+            return self.advance(cx);
+        }
         if by.request_index >= self.replicas.len()
             && let Some(fallbacks) = &mut self.fallbacks
         {
             fallbacks.on_ack(by, refusal);
             return self.advance(cx);
         }
-        if !self.replicas.record(by, CallState::of(refusal, ())) {
+        if !self.locked.record(&mut self.replicas, by, refusal) {
             sometimes!("a repeated acknowledgement counted once");
             return Some(self);
         }
@@ -405,6 +451,9 @@ impl WriteOp {
         let missing = self.missing(cx.view, Collector::has_answered).saturating_sub(hinted);
         let has_answer = !self.replicas.iter().all(Call::is_waiting);
         if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
+            if self.is_locked(cx.view) {
+                return Some(self);
+            }
             let has = |node| cx.view.is_me(node) || self.replicas.has_answered(node);
             let home = self.quorum(cx.view).count(has);
             let durable = home + hinted;
@@ -432,6 +481,10 @@ impl WriteOp {
     }
 
     fn give_up(&self, cx: &mut Context<'_>) -> Next<Self> {
+        if self.is_locked(cx.view) && self.missing(cx.view, Collector::has_answered) == 0 {
+            let (request_id, detail) = (self.request_id, LockedReplicas::DETAIL.into());
+            return cx.abort(self.origin, Fault::OutcomeUnknown { request_id, detail });
+        }
         let quorum = self.quorum(cx.view);
         let needed = 1 + self.missing(cx.view, |_, _| false);
         let counted = self.replicas.iter().filter(|call| quorum.includes(call.node));

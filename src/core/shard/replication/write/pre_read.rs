@@ -86,17 +86,19 @@ pub(crate) struct PreRead {
     pub(crate) request: Box<Request>,
     pub(super) place: KeyPlacement,
     pub(super) asked: Asked,
+    /// How long it may wait, in milliseconds. After that the other replicas' answers are stale.
+    pub(super) wait_ms: u32,
 }
 
 impl Suspended for PreRead {
     fn left_ms(&self) -> u32 {
-        self.request.left_ms
+        self.wait_ms
     }
 
     fn resume(self: Box<Self>, cx: &mut Context<'_>, left_ms: u32) {
-        let Self { origin, mut request, place, asked } = *self;
-        request.left_ms = left_ms;
-        resume(cx, Routing { origin, place }, request, asked);
+        let Self { origin, mut request, place, asked, wait_ms } = *self;
+        request.left_ms -= wait_ms - left_ms;
+        resume_within(cx, Routing { origin, place }, request, asked, left_ms);
     }
 
     fn refuse(self: Box<Self>, cx: &mut Context<'_>, why: Nack) {
@@ -236,13 +238,19 @@ pub(crate) fn needs_majority(
     Ok(!is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority())
 }
 
-/// Resumes a write after the other replicas have answered, or after a later wait for its
-/// record.
-pub(crate) fn resume(
+/// Resumes a write after the other replicas have answered.
+pub(crate) fn resume(cx: &mut Context<'_>, routing: Routing, request: Box<Request>, asked: Asked) {
+    let wait_ms = request.left_ms.min(LATE_MS);
+    resume_within(cx, routing, request, asked, wait_ms);
+}
+
+/// The same for a write that may wait so long for its record.
+fn resume_within(
     cx: &mut Context<'_>,
     Routing { origin, place }: Routing,
     mut request: Box<Request>,
     asked: Asked,
+    wait_ms: u32,
 ) {
     let token = request.op.key().expect("the request has a key").token;
     // The ring may have changed while the write waited.
@@ -250,7 +258,7 @@ pub(crate) fn resume(
     let place = KeyPlacement { replica_set, ..place };
     let holds_key = makes_others_wait(&request) && !matches!(asked, Asked::Unordered(_))
         || asked == Asked::EarlierAttempts && !convergent::is_retry(&request);
-    let admission = if request.left_ms == 0 {
+    let admission = if wait_ms == 0 {
         // The client has timed out and may have retried at another replica.
         Err(Fault::TimedOut)
     } else {
@@ -262,12 +270,7 @@ pub(crate) fn resume(
     match admission {
         Ok(Admission::Done | Admission::Asking) => {}
         Ok(Admission::Blocked) => {
-            // A longer wait would make the other replicas' answers stale. That cannot harm a
-            // convergent write, which has one leader, and between sites it needs all its time.
-            if !cx.view.has_sites() || ConvergentWrite::of(&request.op).is_none() {
-                request.left_ms = request.left_ms.min(LATE_MS);
-            }
-            let pre_read = PreRead { origin, request, place, asked };
+            let pre_read = PreRead { origin, request, place, asked, wait_ms };
             cx.park(token, Waiting::Suspended(Box::new(pre_read)));
         }
         Err(fault) if matches!(asked, Asked::Unordered(_)) => {
@@ -330,6 +333,11 @@ impl PendingWrite {
             name: None,
             applied_by: Vec::new(),
         }
+    }
+
+    /// Whether the level of the write lets it wait for the locks of transactions.
+    pub(crate) fn awaits_intents(&self, view: &ShardView, replicas: &[NodeId]) -> bool {
+        Quorum::new(view, Demand::of_write(&self.request), replicas).awaits_intents()
     }
 
     /// The token of the write's key.

@@ -258,6 +258,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::CompareKeys { .. } => "compare keys",
         Message::Page { .. } => "page",
         Message::Hint { .. } => "hint",
+        Message::Settled(inner) if matches!(**inner, Message::Read { .. }) => "other, settled read",
         _ => "other",
     }
 }

@@ -182,7 +182,7 @@ fn random_fault(world: &mut World) {
 
 #[test]
 fn random_histories_keep_all_invariants() {
-    let mut sent = std::collections::BTreeMap::new();
+    let mut sent = std::collections::BTreeMap::<&str, u64>::new();
     let mut damages = 0;
     for seed in 0..300 {
         let result = std::panic::catch_unwind(|| history(seed));
@@ -201,9 +201,7 @@ fn random_histories_keep_all_invariants() {
     }
     assert!(damages > 50, "only {damages} records were damaged");
     for kind in ["forward", "replicate", "read"] {
-        assert!(
-            sent.get(kind).is_some_and(|&count| count > 500),
-            "{kind} is hardly used: {sent:?}"
-        );
+        let count: u64 = sent.iter().filter(|it| it.0.ends_with(kind)).map(|it| it.1).sum();
+        assert!(count > 500, "{kind} is hardly used: {sent:?}");
     }
 }

@@ -607,6 +607,10 @@ impl World {
                 let merged = items.iter().map(|(_, item)| merged(item)).collect();
                 self.replicates.insert((node_id(from), *call), merged);
             }
+            // A shard acknowledges this call when no transaction locks its part any more.
+            Message::Apply { call, .. } => {
+                self.replicates.insert((to, *call), Vec::new());
+            }
             Message::Hint { call, item, .. } => {
                 self.replicates.insert((node_id(from), *call), vec![merged(item)]);
             }

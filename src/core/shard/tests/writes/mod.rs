@@ -3,6 +3,7 @@
 mod batch;
 mod contexts;
 mod expire;
+mod intents;
 mod logged;
 mod open_votes;
 mod overwrite;

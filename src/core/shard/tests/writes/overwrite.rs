@@ -49,6 +49,17 @@ fn with_a_stale_replica(key: &Key) -> World {
 }
 
 #[test]
+fn a_write_that_waits_for_its_record_after_a_pre_read_keeps_its_timeout() {
+    let (mut world, key) = (World::new(1, 3, 1, 3, 1, CALM), Key::plain("k"));
+    world.call(0, put(&key, "old", WriteContext::Known));
+    world.run();
+    world.table(0, &key).cold_percent = 100;
+    world.nodes[2].message_cost_us = 1_500_000;
+    let write = expiring(&key, "new", WriteContext::Known, HOUR);
+    written(world.call(0, Request { level: Consistency::All, left_ms: 10_000, ..write }));
+}
+
+#[test]
 fn a_write_with_a_ttl_supersedes_a_value_that_its_connection_was_not_shown() {
     let mut world = World::new(1, 1, 1, 1, 4, CALM);
     let key = Key::plain("k");

@@ -2,12 +2,26 @@
 
 use super::{Writer, is_text};
 use crate::api::Page;
+use crate::redis::{Evaluated, Value};
 use crate::wire::json::text::put_string;
 
 impl Writer<'_> {
     pub(super) fn snapshot(&mut self, id: u64) {
         self.raw(r#"{"ok":true,"snapshot":"#);
         put_string(self.out, &id.to_string());
+        self.close();
+    }
+
+    /// Lists the ids that a broadcast has collected.
+    pub(super) fn snapshots(&mut self, result: &Evaluated) {
+        self.raw(r#"{"ok":true,"snapshots":["#);
+        let ids = if let [Value::Set(ids)] = result.answers() { &ids[..] } else { &[] };
+        for (index, id) in ids.iter().enumerate() {
+            let Value::Bulk(id) = id else { break };
+            self.comma(index);
+            put_string(self.out, &String::from_utf8_lossy(id));
+        }
+        self.raw("]");
         self.close();
     }
 

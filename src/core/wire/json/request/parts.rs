@@ -19,6 +19,7 @@ use crate::api::collection::damage::Inspection;
 use crate::api::collection::parts::Position;
 use crate::api::{Command, Download, Fault, Op, Upload};
 use crate::limits::{BATCH_BYTES_MAX, PAGE_READ_TIMEOUT_MS};
+use crate::redis::whole;
 use crate::wire::call::Call;
 use crate::wire::check;
 use crate::wire::json::fields::{Field, bad};
@@ -64,7 +65,7 @@ impl Parser<'_> {
         } else {
             let text = self.fields.raw(Field::Value).ok_or_else(|| missing("value"))?;
             check::value(
-                collection::payload(kind, &self.bytes_of(text)?, BATCH_BYTES_MAX)?,
+                whole::parse(kind, &self.bytes_of(text)?, BATCH_BYTES_MAX)?,
                 BATCH_BYTES_MAX,
             )?
         };

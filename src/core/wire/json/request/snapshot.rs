@@ -15,9 +15,21 @@
 //! To copy a partition, open it, scan it at `quorum`, and then apply the changes. A snapshot that
 //! has expired or lost its leader gives `bad_cursor`, and one that has outgrown its memory gives
 //! `aborted`. A token with a scope can open only single keys.
+//!
+//! From feature level 5, snapshots can form a cut, which has each transaction across partitions
+//! whole or not at all. The client chooses a random number for the cut, and sends it as the string
+//! `snapshot`. The last three commands have no key, and list in `snapshots` the ids for which they
+//! succeeded.
+//!
+//! * `SNAPSHOT_JOIN`: opens a snapshot of all buckets in the partition of the key.
+//! * `SNAPSHOT_ALIGN`: moves them to the present. `cursor` counts the attempts from 1.
+//! * `SNAPSHOT_CONFIRM`: with the same `cursor`, once that has listed all. If this lists all too,
+//!   they form a cut. Send each a `SNAPSHOT_CHANGES` before the scan, to wait for earlier writes.
+//! * `SNAPSHOT_UNCHANGED`: lists those in which no key of the bucket has changed.
 
 use super::{AccessExt, Parser, unknown_command};
-use crate::api::{Command, Fault, SnapshotAction, SnapshotRequest};
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{Command, CutQuestion, CutStep, Fault, SnapshotAction, SnapshotRequest};
 use crate::wire::call::Call;
 use crate::wire::json::fields::{Field, bad};
 use crate::wire::json::reply::Body;
@@ -29,6 +41,7 @@ impl Parser<'_> {
         let (action, body) = match command {
             "SNAPSHOT_KEY" => (SnapshotAction::Open { is_one_key: true }, Body::Snapshot),
             "SNAPSHOT_PARTITION" => (SnapshotAction::Open { is_one_key: false }, Body::Snapshot),
+            "SNAPSHOT_JOIN" => (SnapshotAction::Join { cut: self.snapshot_id()? }, Body::Snapshot),
             "SNAPSHOT_CHANGES" => {
                 let (id, skipped) = (self.snapshot_id()?, self.fields.cursor()?);
                 (SnapshotAction::Changes { id, skipped }, Body::FormerValues)
@@ -41,6 +54,17 @@ impl Parser<'_> {
             _ => return Err(unknown_command(command)),
         };
         self.part_call(Command::Snapshot(Box::new(SnapshotRequest { key, action })), body)
+    }
+
+    pub(super) fn cut(&self, command: &str) -> Result<Call, Fault> {
+        let step = match command {
+            "SNAPSHOT_ALIGN" => CutStep::Align(self.fields.cursor()?),
+            "SNAPSHOT_CONFIRM" => CutStep::Confirm(self.fields.cursor()?),
+            _ => CutStep::Unchanged(self.bucket),
+        };
+        let notices = vec![Notice::Cut(CutQuestion { cut: self.snapshot_id()?, step })];
+        let broadcast = Broadcast { scope: Scope::Cluster, notices };
+        self.part_call(Command::Broadcast(broadcast), Body::Snapshot)
     }
 
     fn snapshot_id(&self) -> Result<u64, Fault> {

@@ -132,9 +132,11 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
     })
 }
 
-/// A flag, and then either a transaction without a scope or any task in postcard.
+/// A flag, and then either an ordinary transaction or any task in postcard.
 fn put_task(task: &Task, out: &mut Encoder) {
-    let Task::Run(Command::Transaction(it @ Transaction { scope: None, .. })) = task else {
+    let Task::Run(Command::Transaction(it @ Transaction { scope: None, receivers: None, .. })) =
+        task
+    else {
         return out.put(&false).postcard(task);
     };
     out.put(&true).postcard(&(it.bucket, it.impact));
@@ -160,6 +162,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
         scope: None,
         wait: None,
         needs_listing: false,
+        receivers: None,
         listing: None,
     })))
 }

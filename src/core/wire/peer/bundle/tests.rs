@@ -32,6 +32,7 @@ fn transaction(watched: Dot) -> Job {
         scope: None,
         wait: None,
         needs_listing: false,
+        receivers: None,
         listing: None,
     };
     Job::internal(Task::Run(Command::Transaction(transaction)), 1)

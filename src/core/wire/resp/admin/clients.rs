@@ -6,8 +6,8 @@
 //!
 //! A line has the fields of Redis 7.0 except `rbs` and `rbp`, and also `lib-name` and `lib-ver`.
 //! `user` is the name of the token; `KILL USER` with an unknown name closes nothing. The flags are
-//! `N`, `P`, `x` and `b`. If a client is unblocked while it is already taking an element, it gets
-//! that element.
+//! `N`, `P`, `x`, `b`, `O`, `t`, `R` and `B`. If a client is unblocked while it is already taking
+//! an element, it gets that element.
 
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
@@ -35,6 +35,7 @@ pub struct ClientQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAction {
     List,
+    Find,
     Kill,
     Unblock { with_error: bool },
 }
@@ -88,6 +89,9 @@ pub struct ClientInfo {
     pub(in crate::wire::resp) shard_channels: usize,
     /// The commands since MULTI, and their bytes.
     pub(in crate::wire::resp) queued: Option<(usize, usize)>,
+    /// The flags of its modes, and where its invalidations go.
+    pub(in crate::wire::resp) modes: String,
+    pub(in crate::wire::resp) redirect: Option<i64>,
 }
 
 /// What a query has found or done.
@@ -97,6 +101,15 @@ pub struct ClientsFound {
     pub lines: Vec<(u64, String)>,
     /// The connections that were closed or unblocked.
     pub count: usize,
+    pub address: Option<ClientAddress>,
+}
+
+/// Where the shell keeps a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientAddress {
+    pub id: u64,
+    pub shard: u16,
+    pub slot: u32,
 }
 
 /// A command on connections, from its query to its answer.
@@ -126,11 +139,15 @@ pub(in crate::wire::resp) fn plan(
         "unblock" => unblock(arguments)?,
         _ => (ClientAction::List, vec![Filter::Caller]),
     };
-    let limiting =
-        access.grant().filter(|grant| grant.role < Role::Admin || access.scope().is_some());
-    filters.extend(limiting.map(|grant| Filter::Token(grant.digest)));
+    filters.extend(own_token(access));
     let query = Some(ClientQuery { action, filters });
     Ok(Body::Clients(Box::new(ClientsCall { query, action, needs_match, found: None })))
+}
+
+/// The filter for a caller that may reach only the connections with its token.
+fn own_token(access: &Access) -> Option<Filter> {
+    let grant = access.grant().filter(|it| it.role < Role::Admin || access.scope().is_some())?;
+    Some(Filter::Token(grant.digest))
 }
 
 fn list_filters(arguments: Arguments<'_>) -> Result<Vec<Filter>, Refusal> {
@@ -221,6 +238,22 @@ impl ClientQuery {
 }
 
 impl ClientsCall {
+    /// Looks for the address of a connection.
+    pub(in crate::wire::resp) fn find(id: i64, access: &Access) -> Self {
+        let (action, mut filters) = (ClientAction::Find, vec![Filter::Ids([client_id(id)].into())]);
+        filters.extend(own_token(access));
+        Self {
+            query: Some(ClientQuery { action, filters }),
+            action,
+            needs_match: true,
+            found: None,
+        }
+    }
+
+    pub(in crate::wire::resp) fn address(&self) -> Option<ClientAddress> {
+        self.found.as_ref()?.address
+    }
+
     /// The query, the first time that it is asked for.
     pub fn take_query(&mut self) -> Option<ClientQuery> {
         self.query.take()
@@ -239,11 +272,11 @@ impl ClientsCall {
         let is_listed = |query: ClientQuery| query.matches(caller, caller.id);
         let line = self.query.take().is_some_and(is_listed).then(|| caller.to_string());
         let lines = line.map(|line| (caller.id, line)).into_iter().collect();
-        self.found = Some(ClientsFound { lines, count: 0 });
+        self.found = Some(ClientsFound { lines, ..ClientsFound::default() });
     }
 
     pub(in crate::wire::resp) fn put(self, writer: &mut Writer<'_>) {
-        let ClientsFound { mut lines, count } = self.found.unwrap_or_default();
+        let ClientsFound { mut lines, count, .. } = self.found.unwrap_or_default();
         if self.action == ClientAction::List {
             lines.order_by(Ord::cmp);
             writer.verbatim(&lines.into_iter().map(|(_, line)| line).collect::<String>());
@@ -288,7 +321,7 @@ impl fmt::Display for ClientInfo {
             (self.kind() == Type::Subscriber, 'P'),
             (self.queued.is_some(), 'x'),
             (self.is_blocked, 'b'),
-        ]);
+        ]) + &self.modes;
         let flags = if flags.is_empty() { "N" } else { &flags };
         write!(f, " name={} age={age_s} idle={idle_s} flags={flags}", text(&settings.name))?;
         write!(
@@ -310,7 +343,7 @@ impl fmt::Display for ClientInfo {
             None => write!(f, " cmd=NULL")?,
         }
         let version = if settings.version == Version::Two { 2 } else { 3 };
-        write!(f, " user={} redir=-1 resp={version}", self.user())?;
+        write!(f, " user={} redir={} resp={version}", self.user(), self.redirect.unwrap_or(-1))?;
         let (library, library_version) = (text(&settings.library), text(&settings.library_version));
         writeln!(f, " lib-name={library} lib-ver={library_version}")
     }

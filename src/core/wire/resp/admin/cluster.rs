@@ -19,16 +19,17 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::describe;
+use crate::api::Port;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, Owners, Phase};
 use crate::hash::{SLOTS, slot};
 use crate::ordering::{CollectMap, OrderBy};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, not_an_integer};
-use crate::wire::Facts;
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::writer::Writer;
 use crate::wire::status::replication::Roles;
+use crate::wire::{Discovery, Facts};
 
 /// A parsed CLUSTER command.
 pub(in crate::wire::resp) enum Asked {
@@ -97,11 +98,16 @@ fn slot_of(arguments: Arguments<'_>) -> Result<u16, Refusal> {
 }
 
 /// The reply that shows the layout.
-pub(in crate::wire::resp) fn put(writer: &mut Writer<'_>, map: Map, facts: &Facts<'_>) {
+pub(in crate::wire::resp) fn put(
+    writer: &mut Writer<'_>,
+    map: Map,
+    port: Option<Port>,
+    facts: &Facts<'_>,
+) {
     match map {
-        Map::Slots => put_slots(writer, facts),
-        Map::Shards => put_shards(writer, facts),
-        Map::Nodes => writer.verbatim(&nodes(facts)),
+        Map::Slots => put_slots(writer, port, facts),
+        Map::Shards => put_shards(writer, port, facts),
+        Map::Nodes => writer.verbatim(&nodes(port, facts)),
         Map::Info => writer.verbatim(&info(facts)),
         Map::MyId => writer.bulk(name(facts.view.me).as_bytes()),
     }
@@ -112,9 +118,9 @@ pub(in crate::wire::resp) fn name(node: NodeId) -> String {
     format!("{node}{:08x}", node.tag().0)
 }
 
-fn put_slots(writer: &mut Writer<'_>, facts: &Facts<'_>) {
-    let places = places(facts);
-    let arcs = arcs(facts);
+fn put_slots(writer: &mut Writer<'_>, kind: Option<Port>, facts: &Facts<'_>) {
+    let places = places(kind, facts);
+    let arcs = arcs(kind, facts);
     writer.array(arcs.len());
     for arc in &arcs {
         writer.array(2 + arc.row.len());
@@ -130,10 +136,10 @@ fn put_slots(writer: &mut Writer<'_>, facts: &Facts<'_>) {
 }
 
 /// CLUSTER SHARDS: one entry per distinct replica set, with all of its slot ranges.
-fn put_shards(writer: &mut Writer<'_>, facts: &Facts<'_>) {
-    let places = places(facts);
+fn put_shards(writer: &mut Writer<'_>, kind: Option<Port>, facts: &Facts<'_>) {
+    let places = places(kind, facts);
     let mut shards: BTreeMap<Owners, Vec<(u16, u16)>> = BTreeMap::new();
-    for arc in arcs(facts) {
+    for arc in arcs(kind, facts) {
         shards.entry(arc.row).or_default().push((arc.first, arc.last));
     }
     writer.array(shards.len());
@@ -169,10 +175,10 @@ fn put_text(writer: &mut Writer<'_>, name: &str, text: &str) {
 
 /// CLUSTER NODES: one line per member. All are masters, because this format cannot express
 /// replication that differs by slot. Each slot is listed under its first replica.
-fn nodes(facts: &Facts<'_>) -> String {
+fn nodes(kind: Option<Port>, facts: &Facts<'_>) -> String {
     let mut slots: BTreeMap<NodeId, String> = BTreeMap::new();
     // Merge adjacent ranges that have the same first replica.
-    let arcs = arcs(facts);
+    let arcs = arcs(kind, facts);
     for run in arcs.chunk_by(|left, right| left.row.first() == right.row.first()) {
         let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
         let Some(&master) = first.row.first() else { continue };
@@ -186,7 +192,7 @@ fn nodes(facts: &Facts<'_>) -> String {
     }
     let epoch = facts.view.layout.as_deref().map_or(0, |layout| layout.epoch);
     let mut text = String::new();
-    for place in places(facts).values() {
+    for place in places(kind, facts).values() {
         let Place { host, port, cluster_port, .. } = place;
         let (flags, link) = match (place.is_me, place.is_reachable) {
             (true, _) => ("myself,master", "connected"),
@@ -226,16 +232,21 @@ fn info(facts: &Facts<'_>) -> String {
     )
 }
 
-fn arcs(facts: &Facts<'_>) -> Vec<Arc> {
+fn arcs(kind: Option<Port>, facts: &Facts<'_>) -> Vec<Arc> {
     let Some(layout) = facts.view.layout.as_deref() else { return Vec::new() };
     let each = slots_each(layout);
     let mut arcs: Vec<Arc> = Vec::new();
     let primary = Roles::of(facts).and_then(|roles| roles.state.primary);
+    // redis-py gives a node the role in which it first appears, and scans only the masters.
+    let hides_replicas = kind == Some(Port::RedisCluster) && Roles::of(facts).is_none();
     let mut first = 0;
     for row in &layout.table {
         let mut row = row.clone();
         // The sort is stable, so reachable replicas keep their preference order.
         row.order_by_key(|&node| (!facts.view.reaches(node), Some(node) != primary));
+        if hides_replicas {
+            row.truncate(1);
+        }
         let last = first + (each - 1);
         match arcs.last_mut() {
             Some(arc) if arc.row == row => arc.last = last,
@@ -251,8 +262,8 @@ fn slots_each(layout: &Layout) -> u16 {
     (SLOTS / layout.partitions.max(1)).max(1)
 }
 
-/// Every member of the layout.
-fn places(facts: &Facts<'_>) -> BTreeMap<NodeId, Place> {
+/// Every member of the layout, with its port of this kind, or else its client port.
+fn places(kind: Option<Port>, facts: &Facts<'_>) -> BTreeMap<NodeId, Place> {
     let view = facts.view;
     let me = Place {
         id: view.me,
@@ -274,6 +285,10 @@ fn places(facts: &Facts<'_>) -> BTreeMap<NodeId, Place> {
         })
         .collect_map();
     places.insert(view.me, me);
+    let discovery = Discovery::of(facts.gauges);
+    for place in places.values_mut() {
+        place.port = discovery.number_of(view, place.id, kind).unwrap_or(place.port);
+    }
     places
 }
 

@@ -20,6 +20,7 @@ use std::fmt::Write;
 use bytes::Bytes;
 
 use super::node::{REDIS_VERSION, eviction_policy};
+use crate::api::audience::Audience;
 use crate::cluster::Phase;
 use crate::hash::BucketId;
 use crate::wire::resp::writer::Writer;
@@ -32,6 +33,7 @@ pub(in crate::wire::resp) fn put_info(
     writer: &mut Writer<'_>,
     (sections, bucket): (&[Bytes], BucketId),
     keys: &[i64],
+    audience: Audience,
     facts: &Facts<'_>,
 ) {
     let keyspace_section = |text: &mut String, _: &Facts<'_>| {
@@ -43,9 +45,11 @@ pub(in crate::wire::resp) fn put_info(
             }
         }
     };
+    let server =
+        |text: &mut String, facts: &Facts<'_>| server_section(text, audience.mode(), facts);
     let memory = |text: &mut String, facts: &Facts<'_>| memory_section(text, bucket, facts);
     let all: [(&str, Section<'_>); 12] = [
-        ("Server", &server_section),
+        ("Server", &server),
         ("Clients", &clients_section),
         ("Persistence", &persistence_section),
         ("Memory", &memory),
@@ -83,11 +87,11 @@ fn put_line(text: &mut String, line: std::fmt::Arguments<'_>) {
     write!(text, "{line}\r\n").expect("a string takes any text");
 }
 
-fn server_section(text: &mut String, facts: &Facts<'_>) {
+fn server_section(text: &mut String, mode: &str, facts: &Facts<'_>) {
     let uptime_seconds = facts.now.unix_ms.saturating_sub(facts.started_unix_ms) / 1_000;
     put_line(text, format_args!("redis_version:{REDIS_VERSION}"));
     put_line(text, format_args!("peerage_version:{}", env!("CARGO_PKG_VERSION")));
-    put_line(text, format_args!("redis_mode:standalone"));
+    put_line(text, format_args!("redis_mode:{mode}"));
     put_line(text, format_args!("arch_bits:{}", usize::BITS));
     if let Some(id) = facts.gauges.process().id {
         put_line(text, format_args!("process_id:{id}"));
@@ -106,7 +110,7 @@ fn clients_section(text: &mut String, facts: &Facts<'_>) {
     put_line(text, format_args!("connected_clients:{}", facts.connections));
     put_line(text, format_args!("maxclients:{}", facts.config.connections_max));
     put_line(text, format_args!("blocked_clients:{}", facts.gauges.traffic().blocked));
-    put_line(text, format_args!("tracking_clients:0"));
+    put_line(text, format_args!("tracking_clients:{}", facts.gauges.traffic().tracking));
 }
 
 /// Clients wait while `loading` is 1, which it is until the node has joined a cluster.

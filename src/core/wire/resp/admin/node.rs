@@ -10,6 +10,7 @@ use crate::hash::BucketId;
 use crate::limits::{DATABASES, RESP_BULK_BYTES_MAX};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Glob, Refusal, syntax_error};
+use crate::wire::discovery::master;
 use crate::wire::resp::Version;
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::{Client, not_supported};
@@ -108,9 +109,6 @@ pub(in crate::wire::resp) fn client(
         name @ ("info" | "kill" | "list" | "unblock") => clients::plan(name, arguments, access)?,
         "no-evict" | "no-touch" if arguments.is(2, "on") || arguments.is(2, "off") => Body::Done,
         "no-evict" | "no-touch" => return Err(syntax_error()),
-        "reply" if arguments.is(2, "on") => Body::Done,
-        "tracking" if arguments.is(2, "off") => Body::Done,
-        "getredir" => Body::Number(-1),
         "help" => Body::Help(command),
         _ => return Err(describe::unknown_subcommand(command, arguments)),
     };
@@ -136,7 +134,7 @@ pub(in crate::wire::resp) fn fixed_at_startup(what: &str) -> Refusal {
 }
 
 /// The reply to HELLO.
-pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, facts: &Facts<'_>) {
+pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, mode: &str, facts: &Facts<'_>) {
     let version = match writer.version {
         Version::Two => 2,
         Version::Three => 3,
@@ -148,7 +146,7 @@ pub(in crate::wire::resp) fn put_hello(writer: &mut Writer<'_>, facts: &Facts<'_
     writer.number(version);
     writer.bulk(b"id");
     writer.number(facts.connection);
-    put_pair(writer, "mode", "standalone");
+    put_pair(writer, "mode", mode);
     let is_secondary = Roles::of(facts).is_some_and(|roles| !roles.is_primary());
     put_pair(writer, "role", if is_secondary { "replica" } else { "master" });
     writer.bulk(b"modules");
@@ -188,7 +186,7 @@ pub(in crate::wire::resp) fn put_settings(
         ("proto-max-bulk-len", RESP_BULK_BYTES_MAX.to_string()),
         ("replica-read-only", "no".to_string()),
         ("save", String::new()),
-        (SENTINEL_NAME, super::sentinel::name(facts)),
+        (SENTINEL_NAME, master::name(facts)),
         ("slave-read-only", "no".to_string()),
         (slow_log::THRESHOLD, slow.threshold_us.to_string()),
         (slow_log::LENGTH, slow.entries_max.to_string()),

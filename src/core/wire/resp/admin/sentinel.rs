@@ -1,26 +1,24 @@
-//! SENTINEL and ROLE. Every node is a Sentinel, on its client port, of one master, which
-//! `shard/redis/sentinel.rs` chooses.
+//! SENTINEL and ROLE. Every node is a Sentinel of one master, which `discovery/master.rs` chooses.
 //!
-//! A node names the primary, the leader of a single-partition database 0, or else a reachable
-//! replica, and publishes a change on `+switch-master`. It names none while it is cut off or a
-//! primary is being elected. Two nodes may name different masters, which is safe, because any node
-//! serves any request.
+//! A node that is cut off closes connections, because only that moves every library on. Predis
+//! gives up after a null, Ruby after an error, and node-redis stays with a Sentinel that says that
+//! the master is down. During an election a node names itself, and clients retry when they see its
+//! role: Predis would never again ask a Sentinel that has closed its connection.
 
 use bytes::Bytes;
 
 use super::{cluster, describe};
-use crate::api::transaction::{Notice, Scope};
-use crate::api::{Reply, Session};
+use crate::api::audience::{Audience, Dismissal, Vocabulary};
+use crate::api::{Port, Session};
 use crate::causality::NodeId;
 use crate::redis::commands::Command;
-use crate::redis::sentinel::host_and_port;
-use crate::redis::{Arguments, Refusal, Value};
-use crate::wire::Facts;
+use crate::redis::{Arguments, Refusal, Value, error};
 use crate::wire::call::Call;
+use crate::wire::discovery::master::{address, choose, is_cut_off, name};
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::Planner;
-use crate::wire::resp::pubsub::broadcast;
 use crate::wire::status::replication::Roles;
+use crate::wire::{Discovery, Facts};
 
 #[derive(Debug)]
 pub(in crate::wire::resp) struct Question {
@@ -33,36 +31,44 @@ impl Planner {
         &self,
         command: &'static Command,
         arguments: Arguments<'_>,
-        session: &Session,
+        session: &mut Session,
     ) -> Result<Call, Refusal> {
+        session.audience.has_sent_sentinel = true;
         Ok(match describe::subcommand(command, arguments)? {
             "help" => self.immediate(Body::Help(command)),
             "myid" => self.immediate(Body::Map(cluster::Map::MyId)),
             subcommand => {
                 let body =
                     Body::Sentinel(Box::new(Question { subcommand, name: arguments.bytes(2) }));
-                self.broadcast((Scope::Node, vec![Notice::NameMaster]), body, session)
+                self.immediate(body)
             }
         })
     }
 }
 
 impl Question {
-    pub(in crate::wire::resp) fn answer(&self, reply: &Reply, facts: &Facts<'_>) -> Value {
-        let named = broadcast::names(reply).unwrap_or_default();
-        let master =
-            members(facts).find(|node| named.contains(&Value::Bulk(node.0.to_vec().into())));
+    /// Records that the node has Sentinel clients, and dismisses this one if it is cut off.
+    pub(in crate::wire::resp) fn on_asked(&self, audience: &mut Audience, facts: &Facts<'_>) {
+        let wants_master = matches!(self.subcommand, "get-master-addr-by-name" | "master");
+        Discovery::of(facts.gauges).own.was_asked |= wants_master || audience.is_sentinel();
+        if wants_master && audience.port.is_some() && is_cut_off(facts.view) {
+            audience.dismissal = Some(Dismissal::WithoutReplies);
+        }
+    }
+
+    pub(in crate::wire::resp) fn answer(&self, audience: Audience, facts: &Facts<'_>) -> Value {
+        let master = choose(facts);
+        let named = master.unwrap_or(facts.view.me);
         let name = name(facts);
         let all_but = |except: Option<NodeId>, role| {
             let nodes = members(facts).filter(|&node| Some(node) != except);
-            Value::Array(nodes.map(|node| instance(facts, node, role, master)).collect())
+            Value::Array(nodes.map(|node| instance(facts, node, role, master, audience)).collect())
         };
-        let described = || instance(facts, master.unwrap_or(facts.view.me), "master", master);
+        let described = || instance(facts, named, "master", master, audience);
         match self.subcommand {
             "masters" => Value::Array(vec![described()]),
-            "get-master-addr-by-name" => master
-                .filter(|_| self.name == name)
-                .map_or(Value::NullArray, |it| Value::Array(address(facts, it).map(text).into())),
+            "get-master-addr-by-name" if self.name != name => Value::NullArray,
+            "get-master-addr-by-name" => Value::Array(address(facts, named).map(text).into()),
             _ if self.name != name => Value::Error(format!(
                 "ERR No such master with that name; it is '{name}', and CONFIG SET sentinel-name \
                  changes that"
@@ -78,14 +84,48 @@ impl Question {
     }
 }
 
-/// The name of the master.
-pub(super) fn name(facts: &Facts<'_>) -> String {
-    let settings = facts.view.layout.as_ref().map(|layout| layout.extension.redis.clone());
-    settings.unwrap_or_default().sentinel_name().to_owned()
+/// Records what a command shows of its client. The Sentinel port refuses what a Sentinel lacks.
+#[inline]
+pub(in crate::wire::resp) fn on_command(
+    command: &Command,
+    audience: &mut Audience,
+) -> Result<(), Refusal> {
+    if audience.vocabulary == Vocabulary::Everything {
+        return Ok(());
+    }
+    let vocabulary = match command.name {
+        "auth" | "hello" | "info" | "ping" | "role" | "sentinel" | "subscribe" | "psubscribe"
+        | "unsubscribe" | "punsubscribe" => Vocabulary::Discovery,
+        "client" | "command" | "quit" | "reset" => Vocabulary::Sentinel,
+        name if audience.port == Some(Port::Sentinel) => {
+            let why = "this is the Sentinel port; nothing was applied; use the client port";
+            return Err(error(&format!("unknown command '{name}': {why}")));
+        }
+        _ => Vocabulary::Everything,
+    };
+    audience.vocabulary = audience.vocabulary.max(vocabulary);
+    Ok(())
+}
+
+/// Dismisses a client whose command has failed because the node is cut off. One that has chosen a
+/// level or begun a session knows Peerage, and would lose those with its connection.
+#[cold]
+pub(in crate::wire::resp) fn on_error(line: &[u8], session: &mut Session, facts: &Facts<'_>) {
+    if (line.starts_with(b"UNAVAILABLE ") || line.starts_with(b"UNKNOWN "))
+        && session.level.is_none()
+        && session.witnessed.is_none()
+        && is_cut_off(facts.view)
+        && Discovery::of(facts.gauges).has_sentinel_clients()
+    {
+        session.audience.dismissal = Some(Dismissal::AfterReplies);
+    }
 }
 
 /// The reply to ROLE. There are no replication offsets, so all are 0.
-pub(in crate::wire::resp) fn role(facts: &Facts<'_>) -> Value {
+pub(in crate::wire::resp) fn role(audience: Audience, facts: &Facts<'_>) -> Value {
+    if audience.port == Some(Port::Sentinel) {
+        return Value::Array(vec![text("sentinel"), Value::Array(vec![text(name(facts))])]);
+    }
     let roles = Roles::of(facts);
     if let Some(roles) = roles.as_ref().filter(|roles| !roles.is_primary()) {
         let [host, port] = roles.state.primary.map(|it| address(facts, it)).unwrap_or_default();
@@ -102,8 +142,17 @@ pub(in crate::wire::resp) fn role(facts: &Facts<'_>) -> Value {
 }
 
 /// The fields that describe a node in one of its roles.
-fn instance(facts: &Facts<'_>, node: NodeId, role: &str, master: Option<NodeId>) -> Value {
+fn instance(
+    facts: &Facts<'_>,
+    node: NodeId,
+    role: &str,
+    master: Option<NodeId>,
+    audience: Audience,
+) -> Value {
     let ([host, port], others) = (address(facts, node), facts.view.members.len());
+    let kind = audience.port.filter(|&it| it == Port::Sentinel && role == "sentinel");
+    let number = Discovery::of(facts.gauges).number_of(facts.view, node, kind);
+    let port = number.map_or(port, |number| number.to_string());
     let is_up = if role == "master" { master.is_some() } else { facts.view.reaches(node) };
     let mut fields = vec![
         ("name", if role == "master" { name(facts) } else { format!("{host}:{port}") }),
@@ -133,13 +182,6 @@ fn instance(facts: &Facts<'_>, node: NodeId, role: &str, master: Option<NodeId>)
 
 fn members(facts: &Facts<'_>) -> impl Iterator<Item = NodeId> {
     facts.view.members.keys().copied().chain([facts.view.me])
-}
-
-fn address(facts: &Facts<'_>, node: NodeId) -> [String; 2] {
-    match facts.view.members.get(&node) {
-        Some(member) => host_and_port(&member.client_addr).map(String::from),
-        None => [facts.host.to_owned(), facts.port.to_string()],
-    }
 }
 
 fn text(text: impl Into<Bytes>) -> Value {

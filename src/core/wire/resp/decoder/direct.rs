@@ -59,6 +59,7 @@ impl Decoder {
             && self.position == 0
             && !self.is_paused()
             && planner.client.next_id.is_none()
+            && planner.modes.is_none()
             && !planner.transactions.queues(get)
             && !planner.subscriptions.restricts(self.version())
     }
@@ -82,6 +83,7 @@ impl Connection {
             && session.witnessed.is_none()
             && session.access.scope().is_none()
             && !session.placed(session.bucket).is_single_partition()
+            && !facts.gauges.activity.monitors.is_used()
             && !facts.gauges.slow_log.is_slow(0);
         if !is_plain {
             return Served::default();

@@ -16,7 +16,7 @@ use super::answer::Body;
 use super::plan::Planner;
 use super::writer::Writer;
 use super::{Answer, ClientInfo, Version, protocol_error, pubsub};
-use crate::api::{Consistency, Fault, Session};
+use crate::api::{Consistency, Fault, Port, Session};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::{
@@ -24,7 +24,7 @@ use crate::limits::{
     UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
 };
 use crate::redis::Arguments;
-use crate::redis::pubsub::{Change, Delivery};
+use crate::redis::pubsub::{Change, Delivery, Topic};
 use crate::time::Mono;
 use crate::wire::call::{Call, Replies};
 use crate::wire::{Facts, check, sniff};
@@ -49,7 +49,7 @@ pub(in crate::wire) struct Decoder {
     command_bytes: usize,
     /// The error for the current command, whose bytes are discarded as they arrive.
     refused: Option<Fault>,
-    planner: Planner,
+    pub(super) planner: Planner,
     /// The client is not authenticated yet, so tight size limits apply.
     is_stranger: bool,
 }
@@ -185,7 +185,9 @@ impl Decoder {
         let call = match self.refused.take() {
             Some(fault) => {
                 self.planner.transactions.on_refusal();
-                self.planner.refuse(fault)
+                let call = self.planner.refuse(fault);
+                self.planner.note(&call, None, session, now);
+                call
             }
             None => self.planner.plan(arguments, session, now),
         };
@@ -225,6 +227,15 @@ impl Decoder {
         self.planner.subscriptions.on_answer(&answer.body);
     }
 
+    pub(in crate::wire) fn set_monitored(&mut self, is_monitored: bool) {
+        self.planner.is_monitored = is_monitored;
+    }
+
+    /// What monitors are to see of the last command.
+    pub(in crate::wire) fn take_monitored(&mut self) -> Option<String> {
+        self.planner.monitored.take()
+    }
+
     /// The name that the client has given itself; empty if none.
     pub(in crate::wire) fn client_name(&self) -> &Bytes {
         &self.planner.client.name
@@ -235,6 +246,9 @@ impl Decoder {
         info.settings = self.planner.client.clone();
         (info.channels, info.patterns, info.shard_channels) = self.planner.subscriptions.counts();
         info.queued = self.planner.transactions.queued();
+        if let Some(modes) = &self.planner.modes {
+            modes.describe(info);
+        }
         info.command = info.command.map(|(name, _)| (name, self.planner.subcommand));
     }
 
@@ -243,16 +257,20 @@ impl Decoder {
         &mut self,
         (answer, slot): (&Answer, Option<u16>),
         replies: &Replies,
-        facts: &Facts<'_>,
+        (facts, port): (&Facts<'_>, Option<Port>),
         out: &mut BytesMut,
     ) -> bool {
-        let moved = self.planner.redirects.moved(slot, replies, facts);
+        let moved = self.planner.redirects.moved(slot, replies, facts, port);
         moved.map(|line| Writer { out, version: answer.version }.error(&line)).is_some()
     }
 
     #[inline]
     pub(in crate::wire) fn has_new_subscription(&self) -> bool {
         self.planner.subscriptions.has_new()
+    }
+
+    pub(in crate::wire) fn topics(&self) -> impl Iterator<Item = &Topic> {
+        self.planner.subscriptions.topics.iter()
     }
 
     pub(in crate::wire) fn take_subscription_changes(&mut self) -> Vec<Change> {

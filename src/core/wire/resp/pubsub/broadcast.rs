@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{self, AccessExt, Fault, Op, Reply, Role, Session, databases};
+use crate::api::{self, AccessExt, Fault, Op, Port, Reply, Role, Session, databases};
 use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Evaluated, Refusal, Value, pubsub, script, syntax_error};
@@ -68,7 +68,10 @@ impl Planner {
             }
             _ => return Ok(self.immediate(Body::Help(command))),
         };
-        Ok(self.broadcast((Scope::Cluster, notices), sums.into(), session))
+        // A client in cluster mode adds up the answers of all nodes.
+        let asks_all = session.audience.port == Some(Port::RedisCluster);
+        let scope = if asks_all { Scope::Node } else { Scope::Cluster };
+        Ok(self.broadcast((scope, notices), sums.into(), session))
     }
 
     pub(in crate::wire::resp) fn script(
@@ -97,10 +100,7 @@ impl Planner {
                 self.transactions.forget_scripts();
                 ((Scope::Cluster, vec![Notice::FlushScripts]), Sums::Ignored(Value::ok()))
             }
-            "kill" => {
-                let text = "NOTBUSY No scripts in execution right now.";
-                return Err(Refusal::Text(text.to_owned()));
-            }
+            "kill" => return Err(Refusal::Text(script::NOT_BUSY.to_owned())),
             _ => return Ok(self.immediate(Body::Help(command))),
         };
         Ok(self.broadcast(notices, sums.into(), session))

@@ -21,7 +21,7 @@ use crate::redis::{Arguments, Refusal, error};
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// As of the last command that was decoded.
-    topics: BTreeSet<Topic>,
+    pub(super) topics: BTreeSet<Topic>,
     bytes: usize,
     /// How many of the topics are shard channels, which are counted apart.
     sharded: usize,

@@ -1,5 +1,6 @@
 //! The geospatial commands. An index is a sorted set whose scores are geohashes.
 
+mod nearest;
 mod search;
 mod sphere;
 

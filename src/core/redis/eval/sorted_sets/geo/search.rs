@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::nearest::{Nearest, ranks_in};
 use super::sphere::{Point, Shape};
 use super::{POINT_STEPS, access, distance_reply, point_at, point_reply, unit_at};
 use crate::api::collection::Kind::SortedSet;
@@ -51,7 +52,7 @@ pub(super) fn search(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> O
     })?;
     if query.is_descending == Some(true) {
         found.sort_by(|left, right| right.1.total_cmp(&left.1));
-    } else if query.is_descending.is_some() || query.count.is_some() && !query.takes_any {
+    } else if query.is_descending.is_some() {
         found.sort_by(|left, right| left.1.total_cmp(&right.1));
     }
     let found = found.into_iter().take(query.count.unwrap_or(usize::MAX));
@@ -169,11 +170,15 @@ impl Query {
     /// The members in the area, each with its distance from the centre.
     fn find(&self, set: &mut Cursor<'_>, meter: &Meter) -> Result<Vec<(Member, f64)>, Refusal> {
         let ((centre, _), shape) = self.centre.zip(self.shape).expect("the query was checked");
+        if let Some(count) = self.count.filter(|_| !self.takes_any) {
+            let nearest = Nearest::new(centre, shape, self.is_descending == Some(true));
+            let found = nearest.take(set, count)?.into_iter();
+            return Ok(found.map(|(member, metres)| (member, metres / self.unit)).collect());
+        }
         let mut found = Vec::new();
-        for bounds in shape.cover(centre) {
-            let [start, end] = bounds.map(|it| set.rank(BY_SCORE, &it.ordinal().to_be_bytes()));
-            let end = end?;
-            for first in (start?..end).step_by(SLICE_MEMBERS) {
+        for cell in shape.cover(centre) {
+            let Range { start, end } = ranks_in(set, cell)?;
+            for first in (start..end).step_by(SLICE_MEMBERS) {
                 for member in access::range(set, BY_SCORE, first..end.min(first + SLICE_MEMBERS))? {
                     meter.spend(POINT_STEPS)?;
                     let point = Point::of(member.score);

@@ -34,6 +34,14 @@ pub(super) enum Shape {
     Box { width: f64, height: f64 },
 }
 
+/// A cell of the quadtree: the geohashes from `start` on that differ only in the last `shift` bits
+/// of each coordinate.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Quad {
+    start: u64,
+    shift: u32,
+}
+
 impl Point {
     pub(super) fn is_valid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
@@ -87,8 +95,16 @@ impl Shape {
         }
     }
 
-    /// A few disjoint ranges of scores, without their ends, that hold every point of the area.
-    pub(super) fn cover(self, centre: Point) -> Vec<[Score; 2]> {
+    /// No point of the area is farther from its centre.
+    pub(super) fn reach(self) -> f64 {
+        match self {
+            Self::Circle { radius } => radius,
+            Self::Box { width, height } => width.midpoint(height),
+        }
+    }
+
+    /// A few disjoint cells that hold every point of the area.
+    pub(super) fn cover(self, centre: Point) -> Vec<Quad> {
         let (east, north) = match self {
             Self::Circle { radius } => (radius, radius),
             Self::Box { width, height } => (width / 2.0, height / 2.0),
@@ -114,7 +130,28 @@ impl Shape {
                 );
             }
         }
-        starts.into_iter().map(|start| [start, start + (1 << (2 * shift))].map(score)).collect()
+        starts.into_iter().map(|start| Quad { start, shift }).collect()
+    }
+}
+
+impl Quad {
+    /// Its first score, and the first one after it.
+    pub(super) fn scores(self) -> [Score; 2] {
+        [self.start, self.start + (1 << (2 * self.shift))].map(score)
+    }
+
+    /// `None` if it is a single geohash.
+    pub(super) fn quarters(self) -> Option<[Self; 4]> {
+        let shift = self.shift.checked_sub(1)?;
+        Some([0, 1, 2, 3].map(|index| Self { start: self.start + (index << (2 * shift)), shift }))
+    }
+
+    /// Its middle, and a distance in metres within which all its points lie from there.
+    pub(super) fn enclosing_circle(self) -> (Point, f64) {
+        let middle = Point::of(score(self.quarters().map_or(self.start, |all| all[3].start)));
+        // Two more hashes allow for rounding.
+        let share = ((1_u64 << self.shift) + 2) as f64 / CELLS as f64;
+        (middle, EARTH_RADIUS * (share * LONGITUDE_MAX.hypot(LATITUDE_MAX)).to_radians())
     }
 }
 

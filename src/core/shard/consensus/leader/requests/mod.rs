@@ -1,8 +1,9 @@
-//! The requests that wait for a round. Each is queued, waits for pages (`cold.rs`), or is held
-//! behind a client that has been blocked for longer (`blocked.rs`).
+//! The requests that wait for a round. Each is queued, waits for pages (`cold.rs`) or for keys
+//! (`contended.rs`), or is held behind a client that has been blocked for longer (`blocked.rs`).
 
 mod blocked;
 mod cold;
+mod contended;
 mod large_scripts;
 mod lateness;
 
@@ -18,12 +19,15 @@ use crate::marks::sometimes;
 use crate::ordering::OrderBy;
 use crate::redis::eval::Environment;
 use crate::shard::consensus::env::Env;
+use crate::shard::consensus::intents::Intents;
 use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::protocol::consensus::{Body, Done, Job, Registration, Task};
+use crate::shard::protocol::steps::{Action, Step};
 use crate::shard::protocol::{CallId, Message, Seq, overloaded};
 use crate::time::Mono;
 pub(super) use blocked::BlockedClients;
 use cold::ColdRequests;
+use contended::Contended;
 pub(crate) use large_scripts::BUSY_MS;
 use large_scripts::LargeScripts;
 
@@ -32,6 +36,8 @@ pub(super) struct Requests {
     queue: VecDeque<Waiter>,
     queued_bytes: usize,
     cold: ColdRequests,
+    contended: Contended,
+    pub(super) intents: Intents,
     /// Blocking commands that wait for their turn.
     held: Vec<Waiter>,
     pub(super) blocked: BlockedClients,
@@ -81,6 +87,9 @@ impl Requests {
             if let Some((node, registration)) = waiter.blocked_client() {
                 self.blocked.on_arrival(node, registration, waiter.caller.deadline);
             }
+            if let Some(step) = waiter.job.task.step() {
+                self.reserve(waiter.caller, step);
+            }
             self.queued_bytes += waiter.bytes();
             self.queue.push_back(waiter);
         } else {
@@ -96,7 +105,7 @@ impl Requests {
         }
     }
 
-    pub(super) fn take_for_round(&mut self) -> Vec<Waiter> {
+    pub(super) fn take_for_round(&mut self, env: &mut Env<'_, '_>) -> Vec<Waiter> {
         let mut waiters = Vec::with_capacity(self.queue.len().min(LOG_SLOT_REQUESTS_MAX));
         let mut bytes = 0;
         while waiters.len() < LOG_SLOT_REQUESTS_MAX
@@ -104,7 +113,12 @@ impl Requests {
             && let Some(waiter) = self.queue.pop_front()
         {
             bytes += waiter.bytes();
-            waiters.push(waiter);
+            // A blocked client first has to take its turn among the others.
+            if self.is_contended(&waiter) && waiter.blocked_client().is_none() {
+                self.await_keys(env, waiter);
+            } else {
+                waiters.push(waiter);
+            }
         }
         self.queued_bytes -= bytes;
         sometimes!("several requests shared a log entry", waiters.len() > 1);
@@ -182,12 +196,13 @@ impl Requests {
     pub(super) fn forget_pages(&mut self) {
         let mut aside = std::mem::take(&mut self.cold).waiters;
         aside.append(&mut self.held);
+        aside.append(&mut self.contended.waiters);
         self.requeue(aside);
         self.queue.iter_mut().for_each(|waiter| waiter.pages = ColdPages::default());
     }
 
     pub(super) fn len(&self) -> usize {
-        self.queue.len() + self.cold_len() + self.held.len()
+        self.queue.len() + self.cold_len() + self.held.len() + self.contended.waiters.len()
     }
 
     pub(super) fn cold_len(&self) -> usize {
@@ -202,9 +217,9 @@ impl Requests {
         self.queue.iter()
     }
 
-    /// Whether a client may be watching a key, or is blocked on one.
+    /// Whether a client may be watching a key, is blocked on one, or has one in a transaction.
     pub(super) fn has_observers(&self) -> bool {
-        self.has_watchers || !self.blocked.is_empty()
+        self.has_watchers || !self.blocked.is_empty() || !self.intents.is_idle()
     }
 
     pub(super) fn mark_active(&mut self, now: Mono) {
@@ -236,11 +251,15 @@ impl Waiter {
     }
 
     fn bytes(&self) -> usize {
-        self.job.task.command().map_or(0, Command::bytes)
+        let task = &self.job.task;
+        task.command().map_or_else(|| task.step().map_or(0, Step::bytes), Command::bytes)
     }
 
     /// The client of a blocking command.
     fn blocked_client(&self) -> Option<(NodeId, &Registration)> {
+        if let Some(Step { action: Action::Read { .. }, registration, .. }) = self.job.task.step() {
+            return Some((self.caller.node, registration.as_ref()?));
+        }
         let Task::RunOrRegister(_, registration) = &self.job.task else { return None };
         Some((self.caller.node, registration))
     }

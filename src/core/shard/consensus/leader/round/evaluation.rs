@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
-use crate::api::{Command, Fault, Reply, Transaction};
+use crate::api::{Command, Fault, Reply, RequestId, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
@@ -18,11 +18,12 @@ use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
-use crate::redis::{Evaluated, Value};
+use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::leader::requests::{BlockedClients, Waiter};
+use crate::shard::consensus::intents::{Intents, StepRun};
+use crate::shard::consensus::leader::requests::{BlockedClients, Requests, Waiter};
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::page_cache::Position;
 use crate::shard::consensus::pages::{ColdPages, Pages};
@@ -31,6 +32,7 @@ use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
     Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
+use crate::shard::protocol::steps::{Action, Step, StepReply, spanning_reply};
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
@@ -136,7 +138,7 @@ impl<'a> Evaluation<'a> {
         env: &mut Env<'_, '_>,
         Waiter { job, environment, caller, pages, .. }: &mut Waiter,
         corrupt: &BTreeSet<Key>,
-        blocked: &mut BlockedClients,
+        Requests { blocked, intents, .. }: &mut Requests,
     ) -> Result<Option<Reply>, Fault> {
         if let Some(ids) = &mut self.workspace.round {
             ids.begin_command(job.task.keys());
@@ -154,7 +156,11 @@ impl<'a> Evaluation<'a> {
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
-            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), corrupt)),
+            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), (corrupt, intents))),
+            Task::Step(step) => {
+                let from = (caller.node, job.is_retry);
+                return self.run_step(env, (step, pages), from, (corrupt, intents, blocked));
+            }
             Task::Barrier => return Ok(Some(Reply::Count(0))),
         };
         env.cx.view.check_command_placement(command)?;
@@ -165,10 +171,10 @@ impl<'a> Evaluation<'a> {
         let mut reply = if let Command::Transaction(transaction) = command {
             transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
-            let Some(reply) = self.run_transaction(env, transaction, (environment, pages)) else {
-                return Ok(None);
-            };
-            reply
+            match self.run_transaction(env, transaction, (environment, pages), intents) {
+                Some(reply) if !defers_result(&reply, job.id) => reply,
+                unfinished => return Ok(unfinished),
+            }
         } else if let Some(result) = self.run_on_pages(env, command, pages) {
             match result {
                 Ok(reply) => reply,
@@ -180,8 +186,10 @@ impl<'a> Evaluation<'a> {
                 command.keys().all(|key| env.cx.view.orders_writes(key));
             commands::run(&mut self.workspace, command, job.previous)
         };
-        if let Reply::Fault(fault @ (Fault::DiskFull | Fault::OutOfMemory)) = reply {
-            return Err(fault);
+        if let Reply::Fault(fault) = &reply
+            && refuses_only_this_attempt(fault)
+        {
+            return Err(fault.clone());
         }
         if matches!(reply, Reply::Fault(Fault::Damaged { .. })) {
             // The page may be that of a later leader, so the ballot must be confirmed once more.
@@ -193,9 +201,7 @@ impl<'a> Evaluation<'a> {
         if let Some(registration) = registration.filter(|_| is_blocked(&reply)) {
             blocked.register(caller.node, registration, env.now());
         } else if !blocked.is_empty() && reply.has_written() {
-            for key in command.keys().filter(|key| self.workspace.is_written(key)) {
-                blocked.on_write(key.token, self.workspace.poppable(key), env.now());
-            }
+            self.wake_for_writes(env, command.keys(), blocked);
         }
         if !is_blind {
             let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
@@ -206,6 +212,50 @@ impl<'a> Evaluation<'a> {
         }
         self.results.remember(job, &reply);
         Ok(Some(reply))
+    }
+
+    /// Runs a step of a transaction across partitions.
+    #[inline(never)]
+    fn run_step(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        (step, pages): (&mut Step, &mut ColdPages),
+        (coordinator, is_repeated): (NodeId, bool),
+        (corrupt, intents, blocked): (&BTreeSet<Key>, &mut Intents, &mut BlockedClients),
+    ) -> Result<Option<Reply>, Fault> {
+        let Self { workspace, results, seen, .. } = self;
+        let before = workspace.last();
+        let run = StepRun {
+            env,
+            intents,
+            workspace,
+            results,
+            pages,
+            seen,
+            corrupt,
+            coordinator,
+            is_repeated,
+        };
+        let reply = run.run(step)?;
+        if self.workspace.last() != before {
+            self.wake_for_writes(env, step.keys.iter(), blocked);
+        } else if let (Action::Validate(_), Some(StepReply::Done(_))) = (&step.action, &reply)
+            && let Some(registration) = &step.registration
+        {
+            blocked.register(coordinator, registration, env.now());
+        }
+        Ok(reply.map(StepReply::into_reply))
+    }
+
+    fn wake_for_writes<'k>(
+        &self,
+        env: &Env<'_, '_>,
+        keys: impl Iterator<Item = &'k Key>,
+        blocked: &mut BlockedClients,
+    ) {
+        for key in keys.filter(|key| self.workspace.is_written(key)) {
+            blocked.on_write(key.token, self.workspace.poppable(key), env.now());
+        }
     }
 
     /// The reply to a request from `node` that need not be evaluated.
@@ -278,6 +328,7 @@ impl<'a> Evaluation<'a> {
         env: &mut Env<'_, '_>,
         transaction: &mut Transaction,
         (environment, pages): (&mut Option<Environment>, &mut ColdPages),
+        intents: &Intents,
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
         let is_ordered = transaction.keys.iter().all(|key| view.orders_writes(key));
@@ -286,11 +337,16 @@ impl<'a> Evaluation<'a> {
             self.workspace.blind = blindly_set_keys(transaction);
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
+        if transaction.has_script || transaction.is_block {
+            self.workspace.time_us =
+                env.cx.clocks.script_time_us(env.cx.now, transaction.statements.len());
+        }
         let env = RefCell::new(env);
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && view.orders_writes(key) >= is_ordered
-                && self.late_bytes <= Some(LOG_SLOT_BYTES);
+                && self.late_bytes <= Some(LOG_SLOT_BYTES)
+                && (intents.is_idle() || !intents.is_taken(key.token));
             if may_read && planted(ExtraBug::ScriptKeyNotRead) {
                 return Some(Object::default());
             }
@@ -317,6 +373,12 @@ impl<'a> Evaluation<'a> {
             // Waiting for the disk is not the script's work, and takes time.
             Err(Stop::Cold) => *environment = None,
             Err(Stop::Unlisted) => transaction.needs_listing = true,
+            Err(Stop::Missing(keys))
+                if keys[0].token.partition(quorums.partitions) != partition
+                    && view.has_level_5() =>
+            {
+                return Some(spanning_reply(transaction.keys.iter().cloned().chain(keys)));
+            }
             Err(Stop::Missing(keys)) => {
                 if let Err(fault) = add_missing_keys(transaction, keys, quorums.partitions) {
                     return Some(Reply::Fault(fault));
@@ -336,20 +398,22 @@ impl<'a> Evaluation<'a> {
         &mut self,
         env: &mut Env<'_, '_>,
         (sweep, pages): (&mut Sweep, &mut ColdPages),
-        corrupt: &BTreeSet<Key>,
+        (corrupt, intents): (&BTreeSet<Key>, &Intents),
     ) -> Option<Reply> {
+        // An intent may yet give the pages of its keys a new head.
+        let is_skipped = |key: &Key| corrupt.contains(key) || intents.is_locked(key.token, None);
         let view = env.cx.view;
         let store = &mut |id| env.read_page(pages, id);
         let mut swept =
-            commands::run_sweep(sweep, &mut self.workspace, store, |key| corrupt.contains(key))
-                .ok()??;
-        for key in sweep.keys.iter().filter(|key| !corrupt.contains(key)) {
+            commands::run_sweep(sweep, &mut self.workspace, store, is_skipped).ok()??;
+        for key in sweep.keys.iter().filter(|key| !is_skipped(key) && !intents.is_taken(key.token))
+        {
             self.workspace.meets_plain_writes = view.orders_writes(key);
             swept.found_garbage =
                 swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
         }
         if swept.found_garbage {
-            let checked = sweep.keys.iter().filter(|key| !corrupt.contains(key));
+            let checked = sweep.keys.iter().filter(|key| !is_skipped(key));
             checked.for_each(|key| self.seen.insert(key.clone(), ()));
         }
         Some(swept.into_reply())
@@ -360,6 +424,7 @@ impl<'a> Evaluation<'a> {
         self,
         env: &mut Env<'_, '_>,
         id: EntryId,
+        intents: &mut Intents,
     ) -> (Option<Arc<LogEntry>>, Option<Vec<KeyBasis>>) {
         let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
         for key in seen.keys() {
@@ -372,12 +437,18 @@ impl<'a> Evaluation<'a> {
             let records = self.page_records.into_iter().map(|(id, it)| (env.page_key(id), it));
             workspace.write_pages(records, &env.unread_page());
         }
+        let changes_ledger = intents.has_changed();
+        if changes_ledger {
+            intents.write(env, &mut workspace);
+        }
         let is_empty = workspace.last() == head.last && results.is_empty();
         if env.has_snapshots() {
             let position = (workspace.last(), if is_empty { head.id } else { id });
             let (replaced, bytes_max) =
                 (workspace.replaced.take().unwrap_or_default(), env.cx.memory.snapshot_bytes());
             env.snapshots.end_round(env.partition, position, &replaced, bytes_max);
+            let settled = (!intents.has_open()).then_some(position.0);
+            env.snapshots.note_intents(env.partition, settled, changes_ledger);
         }
         let ballot = self.ballot;
         if is_empty {
@@ -410,6 +481,15 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
     {
         blocked.wake_now(node, registration);
     }
+}
+
+/// Whether the result of a client's id will be that of a run across partitions.
+fn defers_result(reply: &Reply, id: Option<RequestId>) -> bool {
+    matches!(reply, Reply::Page(_)) && id.is_some_and(RequestId::is_given)
+}
+
+fn refuses_only_this_attempt(fault: &Fault) -> bool {
+    matches!(fault, Fault::DiskFull | Fault::OutOfMemory) || receivers::uncounted(fault).is_some()
 }
 
 /// Whether a blocking command has found nothing.

@@ -22,6 +22,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
 use crate::shard::consensus::leader::requests::Waiter;
 use crate::shard::protocol::consensus::{Ballot, Done, ReadSet, Task};
+use crate::shard::protocol::steps::Action;
 use crate::shard::replica::Lookup;
 use crate::time::{Hlc, Mono};
 
@@ -60,6 +61,9 @@ pub(crate) struct MajorityRead {
     /// The leader, if the snapshot holds its answer already, as in the first read.
     included: Option<NodeId>,
     answers: BTreeMap<NodeId, Vec<Object>>,
+    /// How far a replica must have applied the log for its answer to count. One that lacks the lock
+    /// of a prepare could still acknowledge a plain write after it has answered.
+    applied_min: u64,
 }
 
 impl Snapshot {
@@ -89,14 +93,21 @@ impl MajorityRead {
     /// Asks the other replicas for the keys that the leader has read locally.
     pub(crate) fn begin(env: &Env<'_, '_>, proposer: &mut Proposer, round: &Round) -> Self {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
-            matches!(job.task, Task::Run(_) | Task::RunBefore(..))
+            matches!(job.task, Task::Run(_) | Task::RunBefore(..) | Task::Step(_))
                 && job.copies.number() <= env.quorums.majority()
         };
         let is_simple = env.quorums.target.is_none() && !env.cx.view.has_sites();
         if is_simple && round.waiters.iter().all(needs_only_majority) {
             proposer.skip_slowest(env);
         }
-        Self::ask(env.now(), proposer, round.snapshot.objects.iter(), Some(env.me))
+        let mut steps = round.waiters.iter().filter_map(|waiter| waiter.job.task.step());
+        let has_prepare = steps.any(|step| matches!(step.action, Action::Prepare { .. }));
+        let newest = proposer.newest_entry().filter(|_| has_prepare);
+        let applied_min = newest.map_or(0, |entry| entry.head.last.seq);
+        Self {
+            applied_min,
+            ..Self::ask(env.now(), proposer, round.snapshot.objects.iter(), Some(env.me))
+        }
     }
 
     fn ask<'a>(
@@ -108,7 +119,15 @@ impl MajorityRead {
         let keys = objects.map(|(key, object)| (key.clone(), object.dots().collect())).collect();
         proposer.send_to_all(now);
         let (serial, answers) = (proposer.next_serial(), BTreeMap::new());
-        Self { serial, first_serial: serial, began: now, keys: Arc::new(keys), included, answers }
+        Self {
+            serial,
+            first_serial: serial,
+            began: now,
+            keys: Arc::new(keys),
+            included,
+            answers,
+            applied_min: 0,
+        }
     }
 
     /// The read, unless `node` has answered it.
@@ -116,8 +135,14 @@ impl MajorityRead {
         (!self.has_answered(node)).then(|| (self.serial, Arc::clone(&self.keys)))
     }
 
-    pub(crate) fn on_answer(&mut self, from: NodeId, (serial, objects): (u64, Vec<Object>)) {
-        if serial == self.serial && objects.len() == self.keys.len() {
+    pub(crate) fn on_answer(
+        &mut self,
+        from: NodeId,
+        (serial, objects): (u64, Vec<Object>),
+        applied: u64,
+    ) {
+        if serial == self.serial && objects.len() == self.keys.len() && applied >= self.applied_min
+        {
             self.answers.insert(from, objects);
         }
     }

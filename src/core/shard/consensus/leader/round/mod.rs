@@ -65,6 +65,8 @@ pub(super) enum Check {
     Majority(MajorityRead),
     /// Another replica checks the copy after the evaluation (`offer.rs`).
     Offer,
+    /// The round has only steps whose replies a later step checks (`intents/steps.rs`).
+    Deferred,
 }
 
 impl RoundState {
@@ -139,7 +141,7 @@ impl Round {
                 commands::needs_values(command, *previous)
                     || !env.quorums.has_primary && !commands::is_blind(command, *previous)
             });
-            wants_values || matches!(task, Task::Sweep(_)) || env.has_snapshots()
+            wants_values || matches!(task, Task::Sweep(_) | Task::Step(_)) || env.has_snapshots()
         };
         let wanted = (!waiters.iter().all(needs_values)).then(|| {
             let mut keys = BTreeSet::new();
@@ -171,6 +173,10 @@ impl Round {
             && let Some(waiter) = waiters.next()
         {
             let Some(mut waiter) = requests.unless_held(waiter, env.now()) else { continue };
+            if requests.is_contended(&waiter) {
+                requests.await_keys(env, waiter);
+                continue;
+            }
             let caller = waiter.caller;
             let is_late = caller.deadline <= env.now()
                 || waiter.is_too_late_to_propose(env.now(), round_trip_ms)
@@ -178,10 +184,12 @@ impl Round {
             let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter.job) {
                 Err(term.too_slow(env))
             } else {
-                evaluation.run(env, &mut waiter, &self.corrupt, &mut requests.blocked)
+                evaluation.run(env, &mut waiter, &self.corrupt, requests)
             };
             if matches!(result, Ok(None)) {
                 requests.large_scripts.prolong(env, &mut waiter, term.ballot);
+            } else {
+                requests.leave_line(caller);
             }
             match result {
                 Ok(None) if waiter.pages.is_waiting() => {
@@ -196,8 +204,12 @@ impl Round {
                 }
                 Ok(Some(reply)) => {
                     let reply = PendingReply::new(&waiter, reply, evaluation.take_key_events());
-                    let job = matches!(check, Check::Offer).then(|| Box::new(waiter.job));
-                    pending.push(PendingReply { job, ..reply });
+                    let step = waiter.job.task.step();
+                    let needs_recheck =
+                        step.is_some_and(|it| requests.intents.needs_recheck(env, it));
+                    let job = (needs_recheck || matches!(check, Check::Offer))
+                        .then(|| Box::new(waiter.job));
+                    pending.push(PendingReply { job, needs_recheck, ..reply });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
             }

@@ -1,4 +1,4 @@
-//! Opens, reads and closes the snapshots of a log (`snapshots.rs`) within a round.
+//! Opens, reads and closes the snapshots of a log (`snapshots/`) within a round.
 
 use rand::RngExt as _;
 
@@ -10,7 +10,7 @@ use crate::redis::eval::Stop;
 use crate::shard::consensus::commands::{self, Workspace};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
-use crate::shard::consensus::snapshots::{self, Extent, Former};
+use crate::shard::consensus::snapshots::{self, Extent, Former, Member};
 use crate::shard::protocol::consensus::payload_bytes;
 
 pub(super) fn run(
@@ -29,10 +29,9 @@ pub(super) fn run(
             } else {
                 Extent::Bucket(key.bucket)
             };
-            let id = env.cx.random.random();
-            env.snapshots.open(partition, id, extent, now);
-            Ok(Reply::Count(id))
+            Ok(open(env, extent))
         }
+        SnapshotAction::Join { cut } => Ok(open(env, Extent::Cut(Member::of(*cut)))),
         SnapshotAction::Changes { id, skipped } => {
             let former = env.snapshots.former((partition, *id), key, now)?;
             Ok(Reply::Page(changes(workspace, former, key.bucket, *skipped)))
@@ -60,6 +59,12 @@ pub(super) fn run(
             Ok(Reply::Count(*id))
         }
     }
+}
+
+fn open(env: &mut Env<'_, '_>, extent: Extent) -> Reply {
+    let id = env.cx.random.random();
+    env.snapshots.open(env.partition, id, extent, env.now());
+    Reply::Count(id)
 }
 
 /// The next changed keys of a bucket. The cursor counts changes, and is 0 after the newest.

@@ -1,0 +1,31 @@
+//! The RDB format of Redis, as far as it describes one value. `DUMP`, `RESTORE` and the importer
+//! share it. The records around the values of a file are the importer's.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `reader`, `packed` | numbers, strings and the checksum; many elements in one string |
+//! | `value`, `stream`, `template`, `skip` | reading a value in any encoding |
+//! | `text` | the JSON text that reading a collection yields |
+//! | `writer/` | writing a value, in encodings that Redis 7.0 and later can read |
+//! | `dump` | the payload of `DUMP`: a value, a version and a checksum |
+
+pub(crate) mod dump;
+mod packed;
+mod reader;
+pub mod skip;
+mod stream;
+mod template;
+mod text;
+mod value;
+pub(crate) mod writer;
+
+pub use reader::{Reader, corrupt};
+pub use stream::lost_of_stream;
+pub use template::Templates;
+pub use text::Text;
+pub use value::{Value, lost_field_ttls};
+
+/// Begins what modules have attached to the next key.
+pub const KEY_METADATA: u8 = 243;
+/// Begins the source of a library of functions.
+pub const FUNCTION: u8 = 245;

@@ -1,0 +1,84 @@
+//! Writes values in the simplest encoding of each type, without compression. Redis chooses its own
+//! representation when it loads them.
+
+mod listpack;
+mod stream;
+
+use bytes::Bytes;
+
+use crate::api::collection::sorted_set::{BY_SCORE, Member};
+use crate::api::collection::{Kind, Trees, list, members};
+use crate::redis::numbers;
+
+/// The version of Redis 7.0. The next one adds nothing that Peerage stores.
+pub(crate) const VERSION: u16 = 10;
+
+/// The byte that announces what [`put_value`] writes. In a file, the key comes between them.
+pub(crate) fn encoding(kind: Kind) -> u8 {
+    match kind {
+        Kind::String => 0,
+        Kind::List => 1,
+        Kind::Set => 2,
+        Kind::Hash => 4,
+        Kind::SortedSet => 5,
+        Kind::Stream => 19,
+    }
+}
+
+/// Appends a string, or a collection that is given in its inline form.
+pub(crate) fn put_value(out: &mut Vec<u8>, kind: Kind, inline: &Bytes) {
+    match kind {
+        Kind::String => put_string(out, inline),
+        Kind::Hash | Kind::Set => {
+            put_length(out, members(kind, inline).count());
+            for (name, value) in members(kind, inline) {
+                put_string(out, name);
+                if kind == Kind::Hash {
+                    put_string(out, value);
+                }
+            }
+        }
+        Kind::List => {
+            let trees = Trees::decode(inline);
+            put_length(out, trees.len(list::ELEMENTS));
+            trees.range(list::ELEMENTS, 0..usize::MAX).for_each(|pair| put_string(out, &pair.1));
+        }
+        Kind::SortedSet => {
+            let trees = Trees::decode(inline);
+            put_length(out, trees.len(BY_SCORE));
+            for pair in trees.range(BY_SCORE, 0..usize::MAX) {
+                let Member { name, score } = Member::of(BY_SCORE, pair);
+                put_string(out, &name);
+                out.extend(score.number().to_le_bytes());
+            }
+        }
+        Kind::Stream => stream::put(out, &Trees::decode(inline)),
+    }
+}
+
+/// Appends a string. As in Redis, one that spells a 32-bit integer is written as that number.
+pub(crate) fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    let Some(number) = numbers::integer(string).and_then(|it| i32::try_from(it).ok()) else {
+        put_length(out, string.len());
+        return out.extend_from_slice(string);
+    };
+    let form = u8::from(i8::try_from(number).is_err()) + u8::from(i16::try_from(number).is_err());
+    out.push(0xc0 | form);
+    out.extend_from_slice(&number.to_le_bytes()[..1 << form]);
+}
+
+fn put_length(out: &mut Vec<u8>, length: usize) {
+    put_number(out, length as u64);
+}
+
+fn put_number(out: &mut Vec<u8>, number: u64) {
+    let bytes = number.to_be_bytes();
+    let (first, rest) = match number {
+        0..0x40 => (bytes[7], 8),
+        0x40..0x4000 => (0x40 | bytes[6], 7),
+        0x4000..=0xffff_ffff => (0x80, 4),
+        _ => (0x81, 0),
+    };
+    out.push(first);
+    out.extend_from_slice(&bytes[rest..]);
+}

@@ -1,0 +1,66 @@
+//! What PUBLISH returns to a script.
+//!
+//! Only the shard of a connection knows its subscriptions, and a script cannot wait for other
+//! shards. So a run that uses the result of a PUBLISH is dropped, with a fault that names the
+//! channels. The coordinator counts their subscribers, and sends the script again with the counts.
+//! A script that discards the result runs once.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::aborted;
+use crate::api::transaction::Receivers;
+use crate::api::{Fault, Rejection};
+use crate::encoding::Hex;
+
+/// A script may name other channels in each run. After so many rounds, a new one counts as empty.
+const ROUNDS_MAX: u8 = 3;
+/// The most bytes of channel names that one round counts.
+const NAME_BYTES_MAX: usize = 256 * 1024;
+/// Begins the reason of the fault. The channels follow in hexadecimal. No client sees it.
+const UNCOUNTED: &str = "the subscribers of these channels must be counted first: ";
+
+/// The counts that one run has, and those that it lacks.
+#[derive(Debug, Default)]
+pub(super) struct Audience {
+    known: Receivers,
+    uncounted: BTreeSet<Bytes>,
+    name_bytes: usize,
+}
+
+impl Audience {
+    pub(super) fn new(known: &Receivers) -> Self {
+        Self { known: known.clone(), ..Self::default() }
+    }
+
+    pub(super) fn count(&mut self, channel: &Bytes) -> i64 {
+        let known = self.known.counts.get(channel).copied();
+        if known.is_some() || self.known.rounds >= ROUNDS_MAX {
+            return known.unwrap_or(0);
+        }
+        if self.name_bytes < NAME_BYTES_MAX && self.uncounted.insert(channel.clone()) {
+            self.name_bytes += channel.len();
+        }
+        // A script is more likely to go on, and to show its other channels, if somebody listens.
+        1
+    }
+
+    /// Fails if the run has used a count that it did not have.
+    pub(super) fn check(&self) -> Result<(), Fault> {
+        if self.uncounted.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<String> = self.uncounted.iter().map(|it| Hex(it).to_string()).collect();
+        Err(aborted(format!("{UNCOUNTED}{}", names.join(","))))
+    }
+}
+
+/// The channels that a run wants counted, if that is why it has ended. Such a fault must not be
+/// stored as the result of a request.
+pub(crate) fn uncounted(fault: &Fault) -> Option<Vec<Bytes>> {
+    let Fault::Rejected(Rejection::Aborted { reason }) = fault else { return None };
+    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+    let name = |digits: &str| digits.as_bytes().chunks(2).map(byte).collect::<Option<Bytes>>();
+    reason.strip_prefix(UNCOUNTED)?.split(',').map(name).collect()
+}

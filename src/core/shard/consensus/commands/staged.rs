@@ -1,0 +1,225 @@
+//! The writes of an intent: made in one round, and applied in a later one.
+//!
+//! A staged value has the timestamp, the context and the round that it would have had at once, and
+//! lacks only its dot. It is merged with what the key holds by then. So plain writes meet it as
+//! they would meet the value of an entry that took long to decide.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::directory::Directory;
+use super::workspace::{Effects, Workspace};
+use crate::api::Fault;
+use crate::api::collection::Kind;
+use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
+use crate::api::transaction::absent_at;
+use crate::causality::{ActorExt, Dot, Object, RoundId, reconcile};
+use crate::hash::{Fingerprint, Key, PartitionId};
+use crate::ordering::SmallMap;
+use crate::planted::{ExtraBug, planted};
+use crate::redis::eval::Effect;
+use crate::redis::merge;
+use crate::redis::notifications::KeyEvent;
+use crate::shard::protocol::consensus::payload_bytes;
+use crate::shard::protocol::encode;
+use crate::shard::protocol::steps::{Change, KeyValue, Part, RequestName, Step, Version};
+use crate::shard::view::ShardView;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Staged {
+    /// A digest of the versions of all keys of the intent.
+    pub(crate) versions: u64,
+    /// The client's request, if the client chose its id.
+    pub(crate) request: Option<RequestName>,
+    pub(crate) writes: Vec<StagedWrite>,
+    pages: PageWrites,
+    key_events: Vec<KeyEvent>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StagedWrite {
+    pub(crate) key: Key,
+    pub(crate) object: Object,
+    /// The pages of its value. They need an owner even if the value has expired already.
+    generation: Option<Generation>,
+    /// Until this time, only a delete can remove the value that the transaction has read. It is 0
+    /// if the write does not depend on a value, or is a sibling of concurrent deletes.
+    basis_lasts_until_ms: u64,
+}
+
+impl Workspace {
+    pub(crate) fn version(&self, key: &Key) -> Version {
+        let dots = self.shown_dots(key);
+        if dots.is_empty() { vec![Dot::default(), self.last()] } else { dots }
+    }
+
+    /// Whether a key has this version now, even if it has come and gone in between.
+    pub(crate) fn has_version(&self, key: &Key, version: &[Dot]) -> bool {
+        self.shown_dots(key) == if absent_at(version).is_some() { &[] } else { version }
+    }
+
+    /// Whether a key may have been written since it had this version.
+    pub(crate) fn has_changed(&self, key: &Key, version: &[Dot]) -> bool {
+        let Some(position) = absent_at(version) else { return self.shown_dots(key) != version };
+        // The read has deleted what had expired, so even an expired value is new.
+        !self.object(key).entries.is_empty() || self.deletions.may_include(key.token, position)
+    }
+
+    pub(crate) fn digest_versions(&self, keys: &[Key]) -> u64 {
+        let mut digest = Fingerprint::default();
+        for key in keys {
+            digest.add(&encode(&self.shown_dots(key)));
+        }
+        digest.finish()
+    }
+
+    /// What a command sees of a key.
+    pub(crate) fn key_value(&self, key: &Key) -> Option<KeyValue> {
+        let winner = self.value(key)?;
+        let rule = self.layout.as_ref().and_then(|layout| layout.buckets.rule(key));
+        let merged = rule.and_then(|_| merge::siblings(&self.unexpired(key).shown(), rule));
+        let payload = merged.unwrap_or_else(|| winner.payload.clone());
+        Some(KeyValue { kind: Kind::of(winner), payload, expiry_ms: winner.expiry_ms })
+    }
+
+    /// Makes the writes of a part without applying them, unless there is no room.
+    pub(crate) fn stage(
+        &mut self,
+        view: &ShardView,
+        step: &Step,
+        part: &Part,
+    ) -> Result<Staged, Fault> {
+        let changed = || step.keys.iter().zip(&part.uses).filter(|it| it.1.change.is_some());
+        let effects: Effects = changed()
+            .filter_map(|(key, it)| Some((key.clone(), effect(it.change.clone()?))))
+            .collect();
+        self.check_room(&effects)?;
+        if self
+            .room
+            .bytes_max
+            .is_some_and(|max| part.pages.bytes() > max.saturating_sub(self.bytes))
+        {
+            return Err(Fault::DiskFull);
+        }
+        self.bytes += step.bytes();
+        let mut writes = Vec::with_capacity(effects.len());
+        for ((key, effect), (_, used)) in effects.into_iter().zip(changed()) {
+            let (is_ordered, is_blind) = (view.orders_writes(&key), used.version.is_none());
+            let basis = self.value(&key).filter(|_| is_ordered && !is_blind);
+            let basis_lasts_until_ms =
+                basis.map_or(0, |it| if it.expiry_ms == 0 { u64::MAX } else { it.expiry_ms });
+            let generation = if let Effect::Store { kind, payload, .. } = &effect {
+                Head::decode(*kind, payload).map(|head| head.generation)
+            } else {
+                None
+            };
+            let mut draft = self.draft_of(&key);
+            draft.meets_plain_writes = is_ordered;
+            draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
+            draft.apply(&key, effect);
+            (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
+            let mut object = draft.object(&key).clone();
+            if self.round.is_none()
+                && let Some(entry) = object.entries.first_mut()
+            {
+                entry.set_round(RoundId::after(self.last()));
+            }
+            writes.push(StagedWrite { key, object, generation, basis_lasts_until_ms });
+        }
+        Ok(Staged {
+            versions: self.digest_versions(&step.keys),
+            request: step.request.filter(|request| request.id.is_given()),
+            writes,
+            pages: part.pages.clone(),
+            key_events: part.key_events.clone(),
+        })
+    }
+
+    /// Whether the log has written a staged key in spite of its lock. That takes the loss of a
+    /// majority, after which the ledger may be older than the keys.
+    pub(crate) fn has_overtaken(&self, staged: &Staged) -> bool {
+        staged.writes.iter().any(|write| {
+            let mut dots = self.object(&write.key).dots();
+            dots.any(|dot| dot.actor.is_log() && !write.object.ctx.covers(dot))
+        })
+    }
+
+    /// Applies staged writes even on a full disk, and returns their dots. After an error nothing
+    /// has changed.
+    pub(crate) fn apply_staged(
+        &mut self,
+        store: &mut PageSource<'_>,
+        Staged { writes, pages, key_events, .. }: Staged,
+        corrupt: &BTreeSet<Key>,
+    ) -> Result<Vec<(PartitionId, Dot)>, Miss> {
+        let new_owner = |write: &StagedWrite| {
+            let generation = write.generation?;
+            let old = self.value(&write.key).and_then(Head::of);
+            old.is_none_or(|it| it.generation != generation)
+                .then(|| (generation, write.key.clone()))
+        };
+        let owners: Vec<_> = writes.iter().filter_map(new_owner).collect();
+        Directory::add(self, store, &owners, &pages.detached)?;
+        let pages = pages.pages.into_iter();
+        self.put_pages(pages.map(|(id, page)| (id, page.map(|it| StoredPage::decode(id, it)))));
+        self.add_key_events(key_events);
+        Ok(writes.into_iter().map(|it| (self.partition, self.merge_staged(it, corrupt))).collect())
+    }
+
+    fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {
+        let StagedWrite { key, mut object, basis_lasts_until_ms, .. } = write;
+        let (current, had_value) = (self.object(&key).clone(), self.value(&key).is_some());
+        // A replica that had not heard of the intent has taken a delete at `one` or `local`.
+        if current.entries.is_empty()
+            && self.unix_ms < basis_lasts_until_ms
+            && !corrupt.contains(&key)
+        {
+            object.entries.clear();
+        }
+        let (dot, _) = self.next_dot(&key);
+        object.ctx.raise_to(dot);
+        for entry in &mut object.entries {
+            entry.dot = dot;
+            if planted(ExtraBug::FreshTimestamp) {
+                entry.hlc = self.hlc;
+            }
+        }
+        if had_value && object.entries.is_empty() {
+            self.deletions.record(dot, key.token);
+        }
+        self.adds |= !object.entries.is_empty();
+        self.bytes += key.bytes.len() + payload_bytes(&object);
+        self.insert(key.clone(), reconcile(&current, &object));
+        if let Some(replaced) = &mut self.replaced {
+            replaced.entry(key).or_insert(current);
+        }
+        dot
+    }
+
+    /// A workspace with a copy of one key. It borrows the ids of the round.
+    fn draft_of(&mut self, key: &Key) -> Self {
+        let objects = SmallMap::Inline(Some((key.clone(), self.object(key).clone())));
+        let mut draft = Self::new(self.partition, (self.unix_ms, self.hlc), self.last(), objects);
+        (draft.layout, draft.common_time) = (self.layout.clone(), self.common_time);
+        draft.round = self.round.take();
+        draft
+    }
+
+    fn shown_dots(&self, key: &Key) -> Vec<Dot> {
+        self.unexpired(key).siblings().iter().map(|entry| entry.dot).collect()
+    }
+
+    fn unexpired(&self, key: &Key) -> Object {
+        let mut object = self.object(key).clone();
+        object.hide_expired(self.unix_ms);
+        object
+    }
+}
+
+fn effect(change: Change) -> Effect {
+    let Change::Store { value: KeyValue { kind, payload, expiry_ms }, keeps_value } = change else {
+        return Effect::Delete;
+    };
+    Effect::Store { kind, payload, expiry_ms, keeps_value }
+}

@@ -1,0 +1,248 @@
+//! The side of a partition in transactions across partitions: two-phase commit over the logs.
+//!
+//! A coordinator sends the steps of `protocol/steps.rs`, and `steps.rs` runs them at the leader:
+//!
+//! 1. *Read* reserves the keys (`reservations.rs`), and returns them with a permit.
+//! 2. *Prepare* checks their versions, and stores an intent in the ledger (`protocol/ledger.rs`).
+//!    Its keys are then locked: other requests to the log wait, and so do plain ones at a quorum.
+//! 3. *Commit* stores the decision, the result and the home's own writes in one entry.
+//! 4. *Resolve* applies or drops an intent. When all are applied, the home forgets the decision.
+//!
+//! If the coordinator goes silent, a replica asks the home and resolves (`finisher.rs`). Only a
+//! read ever waits, and only for intents and older reservations, so there is no deadlock.
+//!
+//! # Aborts leave no record
+//!
+//! A prepare or a commit needs the permit of its attempt, which exists only in the memory of the
+//! leader that gave it out, and within one ballot. So the home aborts by dropping the permit and
+//! confirming its ballot, and no late copy of a step can take effect after its attempt has ended.
+//! Source: presumed abort, in Mohan et al., "Transaction Management in the R* Distributed Database
+//! Management System", 1986.
+//!
+//! # Plain writes
+//!
+//! A plain write may be acknowledged between a prepare's majority read and its vote. So the step
+//! runs a second time once its entry is decided, and compares the versions on replicas that have
+//! the lock. An offer saves that round, because both of its voters have checked under the lock.
+
+mod finisher;
+mod permits;
+mod reservations;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use bytes::Bytes;
+
+use super::commands::{Staged, Workspace};
+use super::env::Env;
+use crate::api::transaction::Arrival;
+use crate::hash::Token;
+use crate::marks::sometimes;
+use crate::shard::calls::Fetch;
+use crate::shard::protocol::encode;
+use crate::shard::protocol::ledger::{Intent, Ledger};
+use crate::shard::protocol::steps::AttemptId;
+use crate::shard::replica::is_in_index;
+pub(super) use finisher::Finisher;
+use permits::Permits;
+pub(super) use reservations::{Claim, Holder, Reservations};
+pub(super) use steps::{StepRun, needs_no_majority};
+
+/// The most bytes of writes that the ledger holds for one intent, and for how many intents. Each
+/// change writes the whole ledger again.
+const INLINE_BYTES_MAX: usize = 1_024;
+const INLINE_INTENTS_MAX: usize = 16;
+
+/// What a leader knows of the transactions that use its partition.
+#[derive(Debug, Default)]
+pub(super) struct Intents {
+    /// The ledger after the newest entry and the current round.
+    ledger: Ledger,
+    loaded: Loaded,
+    /// The writes of the intents that have a record of their own.
+    large: BTreeMap<AttemptId, Bytes>,
+    /// What the current round has changed, if anything.
+    changes: Option<Changes>,
+    /// Whether the stored ledger still has decisions that are forgotten here.
+    has_forgotten: bool,
+    /// Whether the only copy of the ledger was corrupt, so that decisions may be lost.
+    was_corrupt: bool,
+    permits: Permits,
+    pub(super) reservations: Reservations,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Loaded {
+    #[default]
+    Nothing,
+    Ledger,
+    All,
+}
+
+#[derive(Debug, Default)]
+struct Changes {
+    prepared: Vec<AttemptId>,
+    /// The records of large intents; `None` deletes one.
+    records: BTreeMap<AttemptId, Option<Bytes>>,
+}
+
+impl Intents {
+    /// Whether no key is locked or reserved.
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        !self.has_open() && self.reservations.is_empty()
+    }
+
+    pub(super) fn has_open(&self) -> bool {
+        !self.ledger.intents.is_empty()
+    }
+
+    /// Whether the current round has changed the ledger.
+    pub(super) fn has_changed(&self) -> bool {
+        self.changes.is_some()
+    }
+
+    /// Whether a key is locked, other than by the transaction of the age `own`.
+    pub(super) fn is_locked(&self, token: Token, own: Option<Arrival>) -> bool {
+        self.ledger.intents.iter().any(|it| Some(it.id.age) != own && it.has_lock(token))
+    }
+
+    /// Whether a key is locked, or reserved by a transaction.
+    pub(super) fn is_taken(&self, token: Token) -> bool {
+        self.is_locked(token, None)
+            || self.reservations.is_ahead(token, Arrival::LAST, Holder::Command)
+    }
+
+    /// Whether a transaction has yet to let an older request use a key. One that has locked the key
+    /// for this attempt goes first, because the older ones wait for that lock.
+    pub(super) fn must_yield(&self, token: Token, age: Arrival, holder: Holder) -> bool {
+        match self.ledger.intents.iter().find(|it| it.has_lock(token)) {
+            Some(intent) if intent.id.age != age => true,
+            Some(intent) if intent.is_placeholder => false,
+            Some(_) | None => self.reservations.is_ahead(token, age, holder),
+        }
+    }
+
+    /// The newest entry was withdrawn, so the ledger must be read again.
+    pub(super) fn unload(&mut self) {
+        self.loaded = Loaded::Nothing;
+    }
+
+    /// Another leader may have ended any attempt since the last ballot.
+    pub(super) fn on_new_ballot(&mut self) {
+        self.unload();
+        self.permits = Permits::default();
+    }
+
+    /// Reads the ledger and the large intents, unless they are in memory. The newest entry must be
+    /// applied here.
+    #[inline]
+    pub(super) fn load(&mut self, env: &mut Env<'_, '_>) -> Fetch<()> {
+        if self.loaded == Loaded::All { Fetch::Found(()) } else { self.read_records(env) }
+    }
+
+    #[cold]
+    fn read_records(&mut self, env: &mut Env<'_, '_>) -> Fetch<()> {
+        if self.loaded == Loaded::Nothing {
+            let key = Ledger::key(env.tokens());
+            let ledger = match is_in_index(env.cx.table, key.token).then(|| env.fetch(&key, true)) {
+                None => Some(Ledger::default()),
+                Some(Fetch::Found(object)) => Ledger::of(&object),
+                Some(Fetch::Corrupt) if env.quorums.is_single() => None,
+                Some(Fetch::Corrupt) => return Fetch::Corrupt,
+                Some(Fetch::Waiting) => return Fetch::Waiting,
+            };
+            if ledger.is_none() {
+                (self.was_corrupt, self.changes) = (true, Some(Changes::default()));
+            }
+            (self.ledger, self.loaded) = (ledger.unwrap_or_default(), Loaded::Ledger);
+            self.large.clear();
+            self.reservations.has_news = true;
+        }
+        for intent in &self.ledger.intents {
+            if intent.writes.is_some() || self.large.contains_key(&intent.id) {
+                continue;
+            }
+            let writes = match env.fetch(&Intent::writes_key(env.tokens(), intent.id), true) {
+                Fetch::Found(mut object) => object.entries.pop().map(|entry| entry.payload),
+                Fetch::Corrupt if env.quorums.is_single() => None,
+                Fetch::Corrupt => return Fetch::Corrupt,
+                Fetch::Waiting => return Fetch::Waiting,
+            };
+            self.large.insert(intent.id, writes.unwrap_or_default());
+        }
+        if !self.ledger.is_settled() {
+            sometimes!("a leader read open intents from its ledger", self.has_open());
+            env.client.finisher.watch(env.partition, env.cx.now.mono);
+        }
+        self.loaded = Loaded::All;
+        Fetch::Found(())
+    }
+
+    /// Adds the changes of the round to its entry. The ledger gets the last dot, so a replica that
+    /// has every dot up to it has the values of the keys that it unlocks.
+    pub(super) fn write(&mut self, env: &Env<'_, '_>, workspace: &mut Workspace) {
+        let Some(Changes { records, .. }) = self.changes.take() else { return };
+        self.has_forgotten = false;
+        let large = records.into_iter().map(|(id, it)| (Intent::writes_key(env.tokens(), id), it));
+        let ledger = (Ledger::key(env.tokens()), Some(encode(&self.ledger)));
+        workspace.write_pages(large.chain([ledger]), &env.unread_page());
+    }
+
+    fn change(&mut self) -> &mut Changes {
+        self.changes.get_or_insert_default()
+    }
+
+    fn intent(&self, id: AttemptId) -> Option<&Intent> {
+        self.ledger.intents.iter().find(|intent| intent.id == id)
+    }
+
+    /// The writes of an intent; `None` if there is none, or if they were lost.
+    fn staged(&self, id: AttemptId) -> Option<Staged> {
+        let bytes = self.intent(id)?.writes.as_ref().or_else(|| self.large.get(&id))?;
+        postcard::from_bytes(bytes).ok()
+    }
+
+    /// Stores an intent in place of that of an earlier attempt.
+    fn insert(&mut self, mut intent: Intent, staged: &Staged) {
+        self.remove(intent.id);
+        let writes = encode(staged);
+        if writes.len() <= INLINE_BYTES_MAX && self.ledger.intents.len() < INLINE_INTENTS_MAX {
+            intent.writes = Some(writes);
+        } else {
+            self.large.insert(intent.id, writes.clone());
+            self.change().records.insert(intent.id, Some(writes));
+        }
+        self.change().prepared.push(intent.id);
+        self.ledger.intents.push(intent);
+    }
+
+    /// The position of the intent of this attempt or of an earlier one.
+    fn position(&self, id: AttemptId) -> Option<usize> {
+        self.ledger.intents.iter().position(|it| it.id.age == id.age && it.id <= id)
+    }
+
+    fn remove(&mut self, id: AttemptId) {
+        let Some(position) = self.position(id) else { return };
+        let id = self.ledger.intents.remove(position).id;
+        let deletion = self.large.remove(&id).map(|_| (id, None));
+        self.change().records.extend(deletion);
+        self.reservations.has_news = true;
+    }
+
+    /// Drops a decision from memory. The next change of the ledger stores that.
+    fn forget(&mut self, id: AttemptId) {
+        self.permits.revoke(id);
+        let count = self.ledger.decisions.len();
+        self.ledger.decisions.retain(|decision| decision.id != id);
+        self.has_forgotten |= self.ledger.decisions.len() < count;
+    }
+
+    fn store_forgotten(&mut self) {
+        if mem::take(&mut self.has_forgotten) {
+            self.change();
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The attempts that may still prepare or commit at a leader. Losing a permit is always safe.
+
+use std::collections::BTreeMap;
+
+use crate::api::transaction::Arrival;
+use crate::shard::protocol::steps::{AttemptId, Permit};
+use crate::time::Mono;
+
+/// How long an unused permit is kept at least, in milliseconds. It outlasts any script.
+const KEPT_MS: u64 = 120_000;
+/// The most that a leader keeps. The youngest transaction gives way.
+const PERMITS_MAX: usize = 16_384;
+
+#[derive(Debug, Default)]
+pub(super) struct Permits {
+    grants: BTreeMap<Arrival, Grant>,
+    next_sweep: Mono,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Grant {
+    attempt: u32,
+    permit: Permit,
+    used: Mono,
+}
+
+impl Permits {
+    /// The permit of an attempt, which is `fresh` if it has none. `None` if a later one has begun.
+    pub(super) fn grant(&mut self, id: AttemptId, fresh: Permit, now: Mono) -> Option<Permit> {
+        if now >= self.next_sweep {
+            self.next_sweep = now.plus_ms(KEPT_MS);
+            self.grants.retain(|_, grant| now.ms_since(grant.used) < KEPT_MS);
+        }
+        if self.grants.len() >= PERMITS_MAX {
+            self.grants.pop_last();
+        }
+        let new = Grant { attempt: id.number, permit: fresh, used: now };
+        let grant = self.grants.entry(id.age).or_insert(new);
+        *grant = if grant.attempt < id.number { new } else { Grant { used: now, ..*grant } };
+        (grant.attempt == id.number).then_some(grant.permit)
+    }
+
+    pub(super) fn has(&self, id: AttemptId) -> bool {
+        self.grants.get(&id.age).is_some_and(|grant| grant.attempt == id.number)
+    }
+
+    pub(super) fn is_valid(&self, id: AttemptId, permit: Permit) -> bool {
+        self.grants.get(&id.age).is_some_and(|it| (it.attempt, it.permit) == (id.number, permit))
+    }
+
+    /// Ends this attempt and the earlier ones.
+    pub(super) fn revoke(&mut self, id: AttemptId) {
+        if self.grants.get(&id.age).is_some_and(|grant| grant.attempt <= id.number) {
+            self.grants.remove(&id.age);
+        }
+    }
+}

@@ -1,0 +1,382 @@
+//! What each step of a transaction across partitions does within a round of the leader.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rand::RngExt;
+
+use super::{Holder, Intents};
+use crate::api::collection::paged::{Head, Miss, pages_for_reader};
+use crate::api::{Fault, Reply};
+use crate::causality::{Actor, ActorExt, Entry, NodeId, Object};
+use crate::hash::{Key, PartitionId};
+use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
+use crate::marks::sometimes;
+use crate::ordering::{OrderBy, SmallMap};
+use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::commands::{self, Staged, Workspace};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::pages::ColdPages;
+use crate::shard::consensus::results::RoundResults;
+use crate::shard::protocol::consensus::{Job, payload_bytes};
+use crate::shard::protocol::ledger::{Decision, Intent, Lock, LostIntent};
+use crate::shard::protocol::steps::{
+    Action, Fetched, Home, KeyUse, Part, Permit, RequestName, Resolution, Step, StepReply, Version,
+    Wanted,
+};
+use crate::shard::protocol::{Copies, encode, overloaded};
+
+/// The lost intents that a ledger keeps, and the keys that it names of each.
+const LOST_INTENTS_MAX: usize = 16;
+const LOST_KEYS_MAX: usize = 3;
+
+/// One step and its surroundings.
+pub(crate) struct StepRun<'r, 'e, 'c, 'l> {
+    pub(crate) env: &'r mut Env<'e, 'c>,
+    pub(crate) intents: &'r mut Intents,
+    pub(crate) workspace: &'r mut Workspace,
+    pub(crate) results: &'r mut RoundResults<'l>,
+    pub(crate) pages: &'r mut ColdPages,
+    /// The keys whose state the round must make permanent.
+    pub(crate) seen: &'r mut SmallMap<Key, ()>,
+    pub(crate) corrupt: &'r BTreeSet<Key>,
+    pub(crate) coordinator: NodeId,
+    /// Whether an earlier copy of the step may have taken effect.
+    pub(crate) is_repeated: bool,
+}
+
+/// Why a step has no reply. It has changed nothing.
+enum Stop {
+    Refused(Fault),
+    Cold,
+    /// The next round must read these keys.
+    Unread(Vec<Key>),
+}
+
+type Outcome = Result<StepReply, Stop>;
+
+impl StepRun<'_, '_, '_, '_> {
+    /// Returns `None` if the step waits for pages, or has gained keys that must be read.
+    pub(crate) fn run(mut self, step: &mut Step) -> Result<Option<StepReply>, Fault> {
+        let until = self.env.now().plus_ms(step.patience_ms.into());
+        self.intents.reservations.renew(step.id.age, until);
+        let outcome = match &step.action {
+            Action::Read { wanted, .. } => self.read(step, wanted),
+            Action::Validate(versions) => self.validate(step, versions),
+            Action::Prepare { permit, home, part } => self.prepare(step, (*permit, *home), part),
+            Action::Commit { permit, part, others, result } => {
+                self.commit(step, (*permit, part.as_ref()), (others, result))
+            }
+            Action::Resolve(resolution) => self.resolve(step, *resolution),
+            Action::Decide { log } => Ok(self.decide(step, *log)),
+            Action::Forget => {
+                self.intents.forget(step.id);
+                Ok(StepReply::Done(Vec::new()))
+            }
+        };
+        match outcome {
+            Ok(reply) => Ok(Some(reply)),
+            Err(Stop::Refused(fault)) => Err(fault),
+            Err(Stop::Cold) => Ok(None),
+            Err(Stop::Unread(keys)) => {
+                step.keys = keys;
+                Ok(None)
+            }
+        }
+    }
+
+    fn read(&mut self, step: &Step, wanted: &Wanted) -> Outcome {
+        if let Some(reply) = self.first_result(step, false) {
+            return Ok(reply);
+        }
+        if !self.look_at_keys(step)? {
+            return Ok(StepReply::WatchFailed);
+        }
+        let (workspace, mut bytes) = (&*self.workspace, 0);
+        let (mut keys, mut reads) = (Vec::new(), Vec::new());
+        for key in &step.keys {
+            let value = (*wanted == Wanted::Values).then(|| workspace.key_value(key)).flatten();
+            keys.push((workspace.version(key), value));
+            if *wanted == Wanted::Reads {
+                reads.push(commands::show(workspace, workspace.object(key)));
+            }
+            if matches!(wanted, Wanted::Values | Wanted::Reads) {
+                bytes += payload_bytes(workspace.object(key));
+            }
+            if bytes > 4 * LOG_SLOT_BYTES {
+                break;
+            }
+        }
+        let values = keys.iter().filter_map(|(_, value)| value.as_ref());
+        let heads = values.filter_map(|value| Head::decode(value.kind, &value.payload));
+        let ids = if let Wanted::Pages(ids) = wanted { &ids[..] } else { &[] };
+        let store = &mut |id| self.env.read_page(self.pages, id);
+        let pages = pages_for_reader(&mut |id| workspace.page(store, id), heads, ids)?;
+        let (log, now) = (workspace.last().actor, self.env.cx.now);
+        let fresh = Permit(self.env.cx.random.random());
+        let Some(permit) = self.intents.permits.grant(step.id, fresh, now.mono) else {
+            return Ok(StepReply::Conflict);
+        };
+        Ok(StepReply::Fetched(Fetched { permit, log, unix_ms: now.unix_ms, keys, pages, reads }))
+    }
+
+    fn validate(&mut self, step: &Step, versions: &[Version]) -> Outcome {
+        if step.keys.iter().any(|key| self.intents.is_locked(key.token, Some(step.id.age))) {
+            return Ok(StepReply::Conflict);
+        }
+        if !self.look_at_keys(step)? {
+            return Ok(StepReply::WatchFailed);
+        }
+        if step.keys.iter().zip(versions).any(|(key, it)| self.workspace.has_changed(key, it))
+            && !planted(ExtraBug::NoVersionCheck)
+        {
+            return Ok(StepReply::Conflict);
+        }
+        self.resolve(step, Resolution::Abort)
+    }
+
+    fn prepare(&mut self, step: &Step, (permit, home): (Permit, Home), part: &Part) -> Outcome {
+        if let Some(staged) = self.intents.staged(step.id) {
+            let is_intact = staged.versions == self.workspace.digest_versions(&step.keys);
+            sometimes!("a plain write came between a prepare and its lock", !is_intact);
+            return Ok(if is_intact { StepReply::Done(Vec::new()) } else { StepReply::Conflict });
+        }
+        // Only the home knows whether a retry has taken effect before.
+        let request = step.request.map(|it| RequestName { is_retry: false, ..it });
+        if let Some(Reply::Fault(fault)) =
+            request.and_then(|it| self.results.replay_step(it, &step.keys))
+        {
+            return Ok(StepReply::FirstResult(Box::new(Reply::Fault(fault))));
+        }
+        if let Some(reply) = self.objection(step, permit, part)? {
+            return Ok(reply);
+        }
+        let staged = self.workspace.stage(self.env.cx.view, step, part)?;
+        let (mut writes, mut locks) = (staged.writes.iter(), Vec::new());
+        for (key, used) in step.keys.iter().zip(&part.uses) {
+            let write = used.change.as_ref().and_then(|_| writes.next());
+            let round = write.and_then(|it| it.object.entries.first()?.round());
+            if write.is_some() || !planted(ExtraBug::NoIntentForReads) {
+                locks.push(Lock { token: key.token, bucket: key.bucket, round });
+            }
+        }
+        locks.order_by_key(|lock| lock.token);
+        self.workspace.locked.extend(locks.iter().map(|lock| lock.token));
+        let intent = Intent {
+            id: step.id,
+            home,
+            coordinator: self.coordinator,
+            patience_ms: step.patience_ms,
+            locks,
+            is_placeholder: part.uses.iter().all(|it| *it == KeyUse::default()),
+            writes: None,
+        };
+        self.intents.insert(intent, &staged);
+        Ok(StepReply::Done(Vec::new()))
+    }
+
+    fn commit(
+        &mut self,
+        step: &Step,
+        (permit, part): (Permit, Option<&Part>),
+        (others, result): (&[PartitionId], &Bytes),
+    ) -> Outcome {
+        if self.intents.ledger.decisions.iter().any(|it| it.id == step.id) {
+            return Ok(self.done_before());
+        }
+        let has_permit = self.intents.permits.is_valid(step.id, permit);
+        // Without a permit, an earlier copy may have committed and been forgotten since.
+        let mut objection = self.first_result(step, self.is_repeated && !has_permit);
+        if let (None, Some(part)) = (&objection, part) {
+            objection = self.objection(step, permit, part)?;
+        }
+        let staged = match part {
+            _ if objection.is_some() || !has_permit => None,
+            Some(part) => Some(self.workspace.stage(self.env.cx.view, step, part)?),
+            None => self.prepared_writes(step)?,
+        };
+        let Some(staged) = staged else {
+            // The coordinator will abort, so no copy of this step may commit.
+            self.intents.permits.revoke(step.id);
+            return Ok(objection.unwrap_or(StepReply::Conflict));
+        };
+        let reply = self.apply(staged)?;
+        if let Some(request) = step.request {
+            self.results.remember_step(request, result.clone());
+        }
+        // The permit stays, because the entry may be withdrawn and the step run again.
+        self.intents.remove(step.id);
+        self.intents.reservations.release(step.id);
+        self.intents.ledger.decisions.push(Decision { id: step.id, others: others.to_vec() });
+        self.intents.change();
+        Ok(reply)
+    }
+
+    fn resolve(&mut self, step: &Step, resolution: Resolution) -> Outcome {
+        let is_commit = resolution == Resolution::Commit;
+        let mut reply = if is_commit { self.done_before() } else { StepReply::Done(Vec::new()) };
+        if is_commit && let Some(staged) = self.prepared_writes(step)? {
+            let request = staged.request;
+            reply = self.apply(staged)?;
+            // OUTCOME may name any key of the request.
+            if let Some(request) = request {
+                self.results.remember_step(request, encode(&Reply::Count(0)));
+            }
+        } else if is_commit || resolution == Resolution::Lost {
+            self.record_loss(step);
+        }
+        self.intents.remove(step.id);
+        self.intents.permits.revoke(step.id);
+        if resolution != Resolution::Retry {
+            self.intents.reservations.release(step.id);
+        }
+        Ok(reply)
+    }
+
+    fn decide(&mut self, step: &Step, log: Actor) -> StepReply {
+        self.intents.store_forgotten();
+        if let Some(decision) = self.intents.ledger.decisions.iter().find(|it| it.id == step.id) {
+            return StepReply::Decided(Resolution::Commit, decision.others.clone());
+        }
+        if !planted(ExtraBug::CommitAfterAbort) {
+            self.intents.permits.revoke(step.id);
+        }
+        let is_certain = log == self.workspace.last().actor && !self.intents.was_corrupt;
+        StepReply::Decided(
+            if is_certain { Resolution::Abort } else { Resolution::Lost },
+            Vec::new(),
+        )
+    }
+
+    fn first_result(&self, step: &Step, may_have_run: bool) -> Option<StepReply> {
+        let mut request = step.request?;
+        request.is_retry |= may_have_run;
+        self.results.replay_step(request, &step.keys).map(Box::new).map(StepReply::FirstResult)
+    }
+
+    /// Notes that the reply depends on the keys. Returns whether the watched ones are unchanged.
+    fn look_at_keys(&mut self, step: &Step) -> Result<bool, Fault> {
+        self.env.cx.view.check_step_placement(&step.keys)?;
+        if step.keys.iter().any(|key| self.corrupt.contains(key)) {
+            return Err(Fault::Damaged { damaged: 1 });
+        }
+        for key in &step.keys {
+            self.seen.insert(key.clone(), ());
+        }
+        let is_intact = |(key, version): &(Key, Version)| {
+            self.seen.contains_key(key) && !self.workspace.has_changed(key, version)
+        };
+        Ok(step.watched.iter().all(is_intact))
+    }
+
+    /// The reply, if a part may not be prepared or committed.
+    fn objection(
+        &mut self,
+        step: &Step,
+        permit: Permit,
+        part: &Part,
+    ) -> Result<Option<StepReply>, Fault> {
+        let must_yield =
+            |key: &Key| self.intents.must_yield(key.token, step.id.age, Holder::Command);
+        if !self.intents.permits.is_valid(step.id, permit) || step.keys.iter().any(must_yield) {
+            return Ok(Some(StepReply::Conflict));
+        }
+        if self.intents.ledger.intents.len() + self.intents.ledger.decisions.len() >= INTENTS_MAX {
+            return Err(overloaded("a partition has too many unfinished transactions"));
+        }
+        if !self.look_at_keys(step)? {
+            return Ok(Some(StepReply::WatchFailed));
+        }
+        let is_current = step.keys.iter().zip(&part.uses).all(|(key, used)| {
+            used.version.as_ref().is_none_or(|it| self.workspace.has_version(key, it))
+        });
+        Ok((!is_current && !planted(ExtraBug::NoVersionCheck)).then_some(StepReply::Conflict))
+    }
+
+    /// The writes of the step's intent, unless it has none that can still be applied.
+    fn prepared_writes(&self, step: &Step) -> Result<Option<Staged>, Stop> {
+        let Some(staged) = self.intents.staged(step.id) else { return Ok(None) };
+        let mut read = BTreeSet::new();
+        read.extend(&step.keys);
+        if !staged.writes.iter().all(|write| read.contains(&write.key)) {
+            return Err(Stop::Unread(staged.writes.into_iter().map(|it| it.key).collect()));
+        }
+        Ok(Some(staged).filter(|staged| !self.workspace.has_overtaken(staged)))
+    }
+
+    fn apply(&mut self, staged: Staged) -> Outcome {
+        let store = &mut |id| self.env.read_page(self.pages, id);
+        Ok(StepReply::Done(self.workspace.apply_staged(store, staged, self.corrupt)?))
+    }
+
+    /// The reply to a step that has taken effect before, at some dot up to the newest.
+    fn done_before(&self) -> StepReply {
+        let last = Some(self.workspace.last()).filter(|dot| dot.seq > 0);
+        StepReply::Done(last.map(|dot| (self.env.partition, dot)).into_iter().collect())
+    }
+
+    /// Keeps a trace of an intent that is dropped although other partitions may have committed.
+    fn record_loss(&mut self, step: &Step) {
+        let Some(intent) = self.intents.intent(step.id).filter(|it| !it.is_placeholder) else {
+            return;
+        };
+        let writes = self.intents.staged(step.id).into_iter().flat_map(|it| it.writes);
+        let keys = writes.take(LOST_KEYS_MAX).map(|write| write.key).collect();
+        let lost = LostIntent { id: step.id, home: intent.home.partition, keys };
+        self.intents.ledger.lost.insert(0, lost);
+        self.intents.ledger.lost.truncate(LOST_INTENTS_MAX);
+    }
+}
+
+impl Intents {
+    /// Whether a step has just been prepared on keys that a plain write may reach before the lock.
+    pub(crate) fn needs_recheck(&self, env: &Env<'_, '_>, step: &Step) -> bool {
+        matches!(step.action, Action::Prepare { .. })
+            && self.changes.as_ref().is_some_and(|it| it.prepared.contains(&step.id))
+            && self.intent(step.id).is_some_and(|intent| !intent.is_placeholder)
+            && !env.quorums.has_primary
+            && !step.keys.iter().all(|key| env.cx.view.is_linearizable(key.bucket))
+            && !planted(ExtraBug::PrepareNotRechecked)
+    }
+}
+
+/// Whether a job is a step that the leader may answer from its own `objects`, without asking
+/// another replica. A later step checks what a read returns, so that only has to be decided.
+pub(crate) fn needs_no_majority(
+    job: &Job,
+    intents: &Intents,
+    (objects, unix_ms): (&SmallMap<Key, Object>, u64),
+) -> bool {
+    let Some(step) = job.task.step() else { return false };
+    let is_decided = |entry: &Entry| entry.dot.actor.is_log() && !entry.is_expired(unix_ms);
+    match step.action {
+        Action::Read { .. } => {
+            (step.id.number == 0 || step.keys.is_empty())
+                && matches!(job.copies, Copies::Any(..=1))
+                && step.watched.is_empty()
+                && step.request.is_none_or(|it| !it.is_retry && !it.id.is_given())
+                && step.keys.iter().all(|key| objects[key].entries.iter().all(is_decided))
+        }
+        Action::Resolve(Resolution::Abort | Resolution::Retry) => {
+            intents.permits.has(step.id) && intents.position(step.id).is_none()
+        }
+        Action::Forget => true,
+        Action::Validate(_)
+        | Action::Prepare { .. }
+        | Action::Commit { .. }
+        | Action::Resolve(Resolution::Commit | Resolution::Lost)
+        | Action::Decide { .. } => false,
+    }
+}
+
+impl From<Fault> for Stop {
+    fn from(fault: Fault) -> Self {
+        Self::Refused(fault)
+    }
+}
+
+impl From<Miss> for Stop {
+    fn from(miss: Miss) -> Self {
+        if miss == Miss::Cold { Self::Cold } else { Self::Refused(Fault::Damaged { damaged: 1 }) }
+    }
+}

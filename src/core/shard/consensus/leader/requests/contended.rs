@@ -1,0 +1,186 @@
+//! Requests that wait for keys of a transaction across partitions. Other requests pass them.
+//!
+//! A coordinator takes a silent leader for dead. So a request that has waited for a while is sent
+//! back, and finds its place in line (`intents/reservations.rs`) when it comes again.
+
+use std::collections::BTreeMap;
+
+use super::{Caller, Requests, Waiter};
+use crate::api::transaction::Arrival;
+use crate::api::{Command, Fault};
+use crate::causality::NodeId;
+use crate::hash::Token;
+use crate::marks::sometimes;
+use crate::shard::calls::OperationId;
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::intents::{Claim, Holder};
+use crate::shard::consensus::leader::POLL_MS;
+use crate::shard::consensus::pages::ColdPages;
+use crate::shard::protocol::consensus::{Done, Task};
+use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply};
+use crate::time::Mono;
+
+/// How long a request waits before it is sent back, in milliseconds. The coordinator of a script is
+/// more patient (`calls/patience.rs`).
+const WAIT_MS: u64 = 125;
+const SCRIPT_WAIT_MS: u64 = 1_000;
+/// How long it then has to come again, in milliseconds within one site.
+const RETURN_MS: u64 = 400;
+
+#[derive(Debug, Default)]
+pub(super) struct Contended {
+    pub(super) waiters: Vec<Waiter>,
+    /// The reservations of the commands that have had to wait.
+    places: BTreeMap<(NodeId, OperationId), Arrival>,
+    next_sweep: Mono,
+}
+
+impl Requests {
+    /// Reserves the keys of a read that has just arrived.
+    pub(super) fn reserve(&mut self, caller: Caller, step: &Step) {
+        if let Some(holder) = holder_of(step) {
+            let until = caller.arrived.plus_ms(step.patience_ms.into());
+            let claim = Claim { id: step.id, holder, coordinator: caller.node, until };
+            self.intents.reservations.reserve(claim, step.keys.iter().map(|key| key.token));
+        }
+    }
+
+    /// Whether a request may not be evaluated yet.
+    #[inline]
+    pub(crate) fn is_contended(&self, waiter: &Waiter) -> bool {
+        !self.intents.is_idle() && self.must_wait(waiter)
+    }
+
+    /// Sets a contended request aside.
+    #[cold]
+    pub(crate) fn await_keys(&mut self, env: &mut Env<'_, '_>, waiter: Waiter) {
+        let is_command = waiter.job.task.step().is_none();
+        sometimes!("a command waited for a transaction across partitions", is_command);
+        sometimes!("a transaction across partitions waited for its keys", !is_command);
+        if is_command {
+            let caller = waiter.caller;
+            let age = self.age_of(&waiter).unwrap_or_else(|| {
+                self.intents.reservations.age_for_command(tokens(&waiter.job.task))
+            });
+            self.contended.places.insert(name_of(caller), age);
+            let until = env.now().plus_ms(wait_ms(&waiter) + return_ms(env));
+            let (id, holder) = (AttemptId { age, number: 0 }, Holder::Command);
+            let claim = Claim { id, holder, coordinator: caller.node, until };
+            self.intents.reservations.reserve(claim, tokens(&waiter.job.task));
+        }
+        let (environment, pages) = (None, ColdPages::default());
+        self.contended.waiters.push(Waiter { environment, pages, read_serial: None, ..waiter });
+    }
+
+    /// Gives up the place of a command that has ended, if it has one.
+    #[inline]
+    pub(crate) fn leave_line(&mut self, caller: Caller) {
+        if !self.contended.places.is_empty()
+            && let Some(age) = self.contended.places.remove(&name_of(caller))
+        {
+            self.intents.reservations.release(AttemptId { age, number: 0 });
+        }
+    }
+
+    /// Queues the requests whose keys are free, and answers those that have waited long.
+    #[inline]
+    pub(crate) fn release_contended(&mut self, env: &mut Env<'_, '_>) {
+        if !self.intents.reservations.is_empty() || !self.contended.waiters.is_empty() {
+            self.review_contended(env);
+        }
+    }
+
+    fn review_contended(&mut self, env: &mut Env<'_, '_>) {
+        let (now, reservations) = (env.now(), &mut self.intents.reservations);
+        if now >= self.contended.next_sweep {
+            self.contended.next_sweep = now.plus_ms(POLL_MS / 2);
+            reservations.expire(|it| it.until <= now || !env.cx.view.reaches(it.coordinator));
+            self.contended.places.retain(|_, age| reservations.has(*age));
+        } else if !reservations.has_news {
+            return;
+        }
+        reservations.has_news = false;
+        let mut released = Vec::new();
+        for waiter in std::mem::take(&mut self.contended.waiters) {
+            if !self.must_wait(&waiter) {
+                released.push(waiter);
+            } else if let Some(result) = interim_answer(env, &waiter) {
+                if matches!(result, Done::Refused(_)) {
+                    self.leave_line(waiter.caller);
+                }
+                waiter.caller.answer(env, result);
+            } else {
+                self.contended.waiters.push(waiter);
+            }
+        }
+        self.requeue(released);
+    }
+
+    fn must_wait(&self, waiter: &Waiter) -> bool {
+        let (task, intents) = (&waiter.job.task, &self.intents);
+        if let Some(step) = task.step() {
+            let Some(holder) = holder_of(step) else { return false };
+            return tokens(task).any(|token| intents.must_yield(token, step.id.age, holder));
+        }
+        if matches!(task.command(), Some(Command::Transaction(it)) if it.needs_listing)
+            && intents.has_open()
+        {
+            return true;
+        }
+        let age = self.age_of(waiter).unwrap_or(Arrival::LAST);
+        let is_taken = |token| {
+            intents.is_locked(token, None)
+                || task.is_write() && intents.reservations.is_ahead(token, age, Holder::Command)
+        };
+        // The collector skips such keys.
+        !matches!(task, Task::Sweep(_)) && tokens(task).any(is_taken)
+    }
+
+    fn age_of(&self, waiter: &Waiter) -> Option<Arrival> {
+        let since = waiter.blocked_client().map(|(_, registration)| registration.since);
+        since.or_else(|| self.contended.places.get(&name_of(waiter.caller)).copied())
+    }
+}
+
+/// What the coordinator of a request that still waits is told now, if anything.
+fn interim_answer(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Done> {
+    let (now, caller) = (env.now(), waiter.caller);
+    let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
+    if waiter.job.task.step().is_some() {
+        let queued = || Done::Reply(Box::new(StepReply::Queued.into_reply()));
+        (is_due || caller.deadline <= now.plus_ms(POLL_MS)).then(queued)
+    } else if caller.deadline <= now.plus_ms(POLL_MS) {
+        let detail = String::from(
+            "a key is in use by unfinished transactions across partitions; nothing was applied; \
+             retry",
+        );
+        Some(Done::Refused(Fault::Unavailable { needed: 1, answered: 0, detail }))
+    } else {
+        let has_time = caller.deadline > now.plus_ms(return_ms(env) - WAIT_MS);
+        (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))
+    }
+}
+
+/// How a step reserves its keys, if it does.
+fn holder_of(step: &Step) -> Option<Holder> {
+    let Action::Read { is_read_only, .. } = step.action else { return None };
+    Some(if is_read_only { Holder::Reader } else { Holder::Writer })
+}
+
+fn tokens(task: &Task) -> impl Iterator<Item = Token> {
+    let asked = if let Task::Outcome { key, .. } = task { Some(key) } else { None };
+    task.keys().chain(asked).map(|key| key.token)
+}
+
+/// What all attempts at a request have in common.
+fn name_of(caller: Caller) -> (NodeId, OperationId) {
+    (caller.node, OperationId::of_call(caller.call).0)
+}
+
+fn wait_ms(waiter: &Waiter) -> u64 {
+    if waiter.job.task.has_script() { SCRIPT_WAIT_MS } else { WAIT_MS }
+}
+
+fn return_ms(env: &Env<'_, '_>) -> u64 {
+    RETURN_MS + 2 * env.cx.latency.round_trips.longest_ms()
+}

@@ -1,0 +1,36 @@
+//! Takes the questions about a backup's cut to the snapshots of every shard, and pauses
+//! transactions across partitions meanwhile (`consensus/snapshots/cut.rs`).
+
+use bytes::Bytes;
+
+use crate::api::transaction::{Broadcast, Notice};
+use crate::api::{Command, CutQuestion, Fault, Op, Request};
+use crate::redis::needs_level;
+use crate::shard::calls::Context;
+use crate::shard::consensus::Consensus;
+use crate::shard::features::{BroadcastOp, Redis};
+use crate::shard::protocol::Origin;
+
+/// A request's question with its broadcast and its time, if it is about a cut.
+#[inline]
+pub(crate) fn asked(request: &Request) -> Option<(CutQuestion, &Broadcast, u32)> {
+    let Op::Conditional(command) = &request.op else { return None };
+    let Command::Broadcast(broadcast) = &**command else { return None };
+    let [Notice::Cut(question)] = broadcast.notices[..] else { return None };
+    Some((question, broadcast, request.left_ms))
+}
+
+pub(crate) fn begin(
+    cx: &mut Context<'_>,
+    (consensus, redis): (&mut Consensus, &mut Redis),
+    origin: Origin,
+    (question, broadcast, left_ms): (CutQuestion, &Broadcast, u32),
+) -> Result<(), Fault> {
+    if !cx.view.has_level_5() {
+        return Err(needs_level(String::from("a cut through all partitions"), 5));
+    }
+    cx.operations.pause.on_step(question.step, cx.now.mono);
+    let ids = consensus.snapshots.answer(question).into_iter();
+    let names: Vec<Bytes> = ids.map(|id| id.to_string().into()).collect();
+    BroadcastOp::begin_with_names(cx, (redis, origin), broadcast, left_ms, &names)
+}

@@ -1,0 +1,71 @@
+//! Decides whether a MULTI of unconditional writes is a batch, which is atomic but not isolated.
+//!
+//! It is one if its level asks for no majority of all replicas. So is the retry of a MULTI that
+//! was a batch before the upgrade to feature level 5, because no log knows that request id.
+
+use crate::api::{Consistency, Fault, Reply, Request, RequestId};
+use crate::hash::Key;
+use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation};
+use crate::shard::protocol::{Message, Origin, Recollection, Seq};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
+use crate::time::Mono;
+
+/// Whether a write of this key must succeed where the consensus log would not.
+pub(crate) fn avoids_log(view: &ShardView, request: &Request, key: &Key) -> Result<bool, Fault> {
+    let replicas = view.place(key)?.replica_set;
+    Ok(Demand::of_write(request).is_local()
+        || request.level == Consistency::One && request.w.is_none()
+        || Quorum::of_write(view, request, &replicas)?.size() < Quorum::majority(&replicas).size())
+}
+
+/// Asks a majority of a key's replicas about a plain write, and replies how many have applied it.
+#[derive(Debug)]
+pub(crate) struct EarlierBatchOp {
+    origin: Origin,
+    majority: usize,
+    replicas: Collector<Recollection>,
+}
+
+impl Operation for EarlierBatchOp {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        self.replicas.wake()
+    }
+
+    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
+        match event {
+            Event::Answer(by, Message::OutcomeReply { answer, .. }) => {
+                self.replicas.update(by, CallState::Answered(answer));
+            }
+            Event::Timer => return cx.abort(self.origin, Fault::TimedOut),
+            Event::Answer(..) | Event::ViewChange | Event::RingChange => {}
+        }
+        let applied = self.replicas.answers().filter(|&&it| it == Recollection::Applied).count();
+        if applied == 0 && self.replicas.answers().count() < self.majority {
+            return Some(self);
+        }
+        cx.finish(self.origin, Reply::Count(applied as u64))
+    }
+}
+
+impl EarlierBatchOp {
+    pub(crate) fn begin(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        (id, key): (RequestId, &Key),
+        left_ms: u32,
+    ) -> Result<(), Fault> {
+        let KeyPlacement { partition, replica_set } = cx.view.place(key)?;
+        let majority = Quorum::majority(&replica_set);
+        majority.check_reachable(cx.view)?;
+        let (operation, now, deny) = (cx.operations.open(), cx.now.mono, false);
+        let mut replicas =
+            Collector::of_all(replica_set.to_vec(), now, now.plus_ms(left_ms.into()));
+        let ask = |call| Message::Outcome { call, partition, key: key.clone(), id, deny, left_ms };
+        replicas.lose_unreachable(cx.view);
+        replicas.send(cx, (operation, 0), Seq(0), ask);
+        cx.wait(operation, Some(Box::new(Self { origin, majority: majority.size(), replicas })));
+        Ok(())
+    }
+}

@@ -1,0 +1,288 @@
+//! The rounds that follow the evaluation of an attempt.
+//!
+//! One that writes nothing checks that its keys are unchanged, which needs no disk. Any other is
+//! prepared in all partitions at once, decided at its home, and then resolved. The client usually
+//! gets its reply before that last round, because reads of a locked key wait.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::evaluation::{Plan, Share};
+use super::fetches::Fetches;
+use super::rounds::Rounds;
+use super::subject::Subject;
+use crate::api::{Consistency, Fault, Reply};
+use crate::causality::Dot;
+use crate::hash::{Key, PartitionId};
+use crate::limits::PREPARE_MS_MAX;
+use crate::planted::{ExtraBug, planted};
+use crate::redis::{Evaluated, Value};
+use crate::shard::calls::Context;
+use crate::shard::protocol::encode;
+use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
+use crate::time::Mono;
+
+/// A transaction with more work replies only when it is applied, or its client's next read could
+/// time out. In milliseconds.
+const QUICK_WORK_MS_MAX: u64 = 200;
+
+/// What the attempts of a transaction share.
+type Shared<'a> = (&'a Subject, &'a mut Rounds);
+
+#[derive(Debug)]
+pub(super) struct Commit {
+    phase: Phase,
+    home: Home,
+    /// `None` once the client has it.
+    reply: Option<Reply>,
+    published: Vec<(Bytes, Bytes)>,
+    events: Vec<(PartitionId, Dot)>,
+    /// The keys in each partition.
+    keys: BTreeMap<PartitionId, Vec<Key>>,
+    /// The home's part, if the decision carries it.
+    home_part: Option<Part>,
+}
+
+/// The round that is under way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Validating,
+    Locking,
+    Preparing { since: Mono },
+    Deciding,
+    Resolving,
+}
+
+/// What follows a round in which every step has succeeded.
+pub(super) enum Progress {
+    Waiting,
+    /// The client gets this reply, while the next round is under way.
+    Committed(Reply),
+    Finished(Option<Reply>),
+    Locked,
+    /// The attempt must be aborted.
+    TooSlow,
+}
+
+impl Commit {
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        (subject, rounds): Shared<'_>,
+        (mut plan, fetches): (Plan, &Fetches),
+        home: Home,
+    ) -> Self {
+        let stores_result = subject.has_given_id() && !matches!(plan.reply, Reply::Fault(_));
+        if !stores_result && !plan.writes() {
+            // A session must never see less than it has read here.
+            if let Reply::Evaluated { result, .. } = &mut plan.reply
+                && rounds.request.session.is_some()
+            {
+                result.events = fetches.events();
+            }
+            let (commit, shares) = Self::new(cx, rounds, plan, (home, Phase::Validating));
+            commit.validate(cx, (subject, rounds), shares, fetches);
+            return commit;
+        }
+        if !plan.shares.contains_key(&home.partition) {
+            plan.lock(fetches, &subject.first);
+        }
+        let phase = Phase::Preparing { since: cx.now.mono };
+        let (mut commit, shares) = Self::new(cx, rounds, plan, (home, phase));
+        commit.prepare(cx, (subject, rounds), shares);
+        commit
+    }
+
+    /// Places intents that neither check nor change anything.
+    pub(super) fn lock(
+        cx: &mut Context<'_>,
+        (subject, rounds): Shared<'_>,
+        plan: Plan,
+        home: Home,
+    ) -> Self {
+        let (mut commit, shares) = Self::new(cx, rounds, plan, (home, Phase::Locking));
+        commit.prepare(cx, (subject, rounds), shares);
+        commit
+    }
+
+    /// Also releases the partitions whose keys the plan has not used.
+    fn new(
+        cx: &mut Context<'_>,
+        rounds: &mut Rounds,
+        Plan { reply, published, shares, .. }: Plan,
+        (home, phase): (Home, Phase),
+    ) -> (Self, BTreeMap<PartitionId, Share>) {
+        rounds.release(cx, |partition| !shares.contains_key(&partition));
+        let (reply, events, keys) = (Some(reply), Vec::new(), BTreeMap::new());
+        (Self { phase, home, reply, published, events, keys, home_part: None }, shares)
+    }
+
+    fn validate(
+        &self,
+        cx: &mut Context<'_>,
+        (subject, rounds): Shared<'_>,
+        shares: BTreeMap<PartitionId, Share>,
+        fetches: &Fetches,
+    ) {
+        let result = self.reply.as_ref().and_then(Evaluated::in_reply);
+        let is_blocked = result.is_some_and(|it| matches!(it.value, Value::Blocked(..)));
+        for (partition, share) in shares {
+            let keys: Vec<Key> = share.uses.into_keys().collect();
+            let versions = keys.iter().map(|key| fetches.keys[key].version.clone()).collect();
+            let registration = subject.registration_for(&keys).filter(|_| is_blocked);
+            let step = subject.step(rounds.attempt, keys, Action::Validate(versions));
+            rounds.ask(cx, partition, Step { registration, ..step });
+        }
+    }
+
+    fn prepare(
+        &mut self,
+        cx: &mut Context<'_>,
+        (subject, rounds): Shared<'_>,
+        shares: BTreeMap<PartitionId, Share>,
+    ) {
+        let parts: Vec<_> = shares.into_iter().map(|(id, it)| (id, it.into_part())).collect();
+        let keys = parts.iter().map(|(_, (keys, _))| keys.len()).sum();
+        rounds.allow_for(parts.len(), keys, parts.iter().map(|(_, (_, it))| it.bytes()).sum());
+        let is_locking = self.phase == Phase::Locking;
+        for (partition, (keys, part)) in parts {
+            self.keys.insert(partition, keys.clone());
+            // Only an intent orders a plain write of one key with a plain read of another.
+            if partition == self.home.partition
+                && !is_locking
+                && (keys.len() == 1 || keys.iter().all(|key| cx.view.is_linearizable(key.bucket)))
+            {
+                self.home_part = Some(part);
+                continue;
+            }
+            let action =
+                Action::Prepare { permit: rounds.permit(partition), home: self.home, part };
+            let step = subject.step(rounds.attempt, keys, action);
+            if partition != self.home.partition
+                && !is_locking
+                && planted(ExtraBug::CommitBeforePrepare)
+            {
+                rounds.send_unawaited(cx, partition, step);
+            } else {
+                rounds.ask(cx, partition, step);
+            }
+        }
+    }
+
+    pub(super) fn on_done(
+        &mut self,
+        rounds: &mut Rounds,
+        partition: PartitionId,
+        mut events: Vec<(PartitionId, Dot)>,
+    ) {
+        if matches!(self.phase, Phase::Validating | Phase::Deciding | Phase::Resolving) {
+            self.events.append(&mut events);
+            rounds.on_released(partition);
+        }
+    }
+
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, shared: Shared<'_>) -> Progress {
+        match self.phase {
+            Phase::Validating => {
+                cx.spanning.commits += u64::from(!matches!(self.reply, Some(Reply::Fault(_))));
+                Progress::Finished(self.take_reply())
+            }
+            Phase::Locking => Progress::Locked,
+            Phase::Preparing { since } => self.decide(cx, shared, since),
+            Phase::Deciding => self.resolve(cx, shared),
+            Phase::Resolving => {
+                shared.1.tell(cx, self.home.partition, Action::Forget);
+                Progress::Finished(self.take_reply())
+            }
+        }
+    }
+
+    fn decide(
+        &mut self,
+        cx: &mut Context<'_>,
+        (subject, rounds): Shared<'_>,
+        since: Mono,
+    ) -> Progress {
+        let (now, home) = (cx.now.mono, self.home.partition);
+        if rounds.left_ms(now) == 0 || now.ms_since(since) > PREPARE_MS_MAX.max(rounds.work_ms()) {
+            return Progress::TooSlow;
+        }
+        let keys = self.keys.remove(&home).expect("the home takes part");
+        let action = Action::Commit {
+            permit: rounds.permit(home),
+            part: self.home_part.take(),
+            others: self.keys.keys().copied().collect(),
+            result: self.reply.as_ref().map(encode).unwrap_or_default(),
+        };
+        rounds.ask(cx, home, subject.step(rounds.attempt, keys, action));
+        self.phase = Phase::Deciding;
+        Progress::Waiting
+    }
+
+    fn resolve(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+        cx.spanning.commits += 1;
+        let waits = rounds.work_ms() > QUICK_WORK_MS_MAX || must_be_applied(cx, subject, rounds);
+        let reply = if waits { None } else { self.take_reply() };
+        if reply.is_some() {
+            rounds.restart_clock(cx);
+        }
+        for (partition, keys) in std::mem::take(&mut self.keys) {
+            let step = Step::new(rounds.attempt, Action::Resolve(Resolution::Commit));
+            rounds.ask(cx, partition, Step { keys, ..step });
+        }
+        self.phase = Phase::Resolving;
+        reply.map_or(Progress::Waiting, Progress::Committed)
+    }
+
+    /// The reply after a step has failed, if it is too late to abort.
+    pub(super) fn irrevocable_reply(
+        &mut self,
+        cx: &Context<'_>,
+        (subject, rounds): Shared<'_>,
+        is_unknown: bool,
+    ) -> Option<Reply> {
+        let detail = match self.phase {
+            Phase::Resolving if self.reply.is_some() && !must_be_applied(cx, subject, rounds) => {
+                return self.take_reply();
+            }
+            Phase::Deciding if is_unknown => "the partition of its first key did not confirm it",
+            Phase::Resolving => "it is committed, but a partition has not applied it in time",
+            Phase::Validating | Phase::Locking | Phase::Preparing { .. } | Phase::Deciding => {
+                return None;
+            }
+        };
+        let request_id = subject.name.expect("a transaction that writes has an id").id;
+        Some(Reply::Fault(Fault::OutcomeUnknown { request_id, detail: detail.to_owned() }))
+    }
+
+    fn take_reply(&mut self) -> Option<Reply> {
+        let mut reply = with_events(self.reply.take()?, std::mem::take(&mut self.events));
+        if let Reply::Evaluated { result, .. } = &mut reply {
+            result.published = std::mem::take(&mut self.published);
+        }
+        Some(reply)
+    }
+}
+
+/// Whether the client may go on to read in a way that does not wait for intents.
+fn must_be_applied(cx: &Context<'_>, subject: &Subject, rounds: &Rounds) -> bool {
+    let mut indexes = cx.view.layout().into_iter().flat_map(|it| it.extension.indexes.enabled());
+    rounds.request.session.is_some()
+        || !matches!(rounds.request.level, Consistency::Quorum | Consistency::Sloppy)
+        || rounds.request.w.is_some()
+        || indexes.any(|(bucket, _)| bucket == subject.first.bucket)
+}
+
+/// Adds the dots of the writes to a reply.
+pub(super) fn with_events(mut reply: Reply, all: Vec<(PartitionId, Dot)>) -> Reply {
+    if all.is_empty() {
+        return reply;
+    }
+    if let Reply::Evaluated { result, .. } = reply {
+        return Evaluated { events: all, ..*result }.into_reply();
+    }
+    if let Reply::BatchWritten { events, .. } = &mut reply {
+        *events = all;
+    }
+    reply
+}

@@ -1,0 +1,261 @@
+//! Runs a command on fetched keys, and divides what it has used and changed among the partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rand::RngExt;
+
+use super::fetches::Fetches;
+use super::scouting::{Reach, guess_keys};
+use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
+use crate::api::transaction::absent_at;
+use crate::api::{Command, Page, Reply};
+use crate::hash::{Key, PartitionId, Token};
+use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
+use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
+use crate::redis::notifications::KeyEvent;
+use crate::redis::{Evaluated, aborted, cannot_list, eval};
+use crate::shard::calls::Context;
+use crate::shard::consensus::answer_too_long;
+use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
+
+/// The steps that a run is charged to the shard's turn for each key that it loads.
+const KEY_STEPS: u64 = 20;
+
+/// What an attempt will do and reply if the keys that it has read are unchanged.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub(super) reply: Reply,
+    pub(super) published: Vec<(Bytes, Bytes)>,
+    pub(super) shares: BTreeMap<PartitionId, Share>,
+    /// Whether a command has looked at a value.
+    pub(super) has_read: bool,
+}
+
+/// The part of one partition.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    pub(super) uses: BTreeMap<Key, KeyUse>,
+    pages: PageWrites,
+    key_events: Vec<KeyEvent>,
+}
+
+/// One run of the commands.
+struct Run<'a, 'c> {
+    cx: &'a mut Context<'c>,
+    fetches: &'a Fetches,
+    page_bytes: usize,
+    /// The pages that it lacks.
+    cold: BTreeSet<PageId>,
+    /// The size of the collections that move to another partition.
+    moved_bytes: usize,
+    /// Set if it has missed a key.
+    reach: Reach,
+}
+
+impl Plan {
+    pub(super) fn new(reply: Reply) -> Self {
+        Self { reply, published: Vec::new(), shares: BTreeMap::new(), has_read: false }
+    }
+
+    /// A reply that depends on all fetched keys.
+    fn reading_all(fetches: &Fetches, reply: Reply) -> Self {
+        let mut plan = Self::new(reply);
+        fetches.keys.keys().for_each(|key| plan.check(fetches, key));
+        plan
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.shares.values().flat_map(|it| it.uses.values()).any(|it| it.change.is_some())
+    }
+
+    /// Makes a key take part, whatever it holds.
+    pub(super) fn lock(&mut self, fetches: &Fetches, key: &Key) -> &mut KeyUse {
+        self.share(fetches, key).uses.entry(key.clone()).or_default()
+    }
+
+    fn check(&mut self, fetches: &Fetches, key: &Key) {
+        self.lock(fetches, key).version = Some(fetches.keys[key].version.clone());
+    }
+
+    fn share(&mut self, fetches: &Fetches, key: &Key) -> &mut Share {
+        self.shares.entry(fetches.partition(key)).or_default()
+    }
+}
+
+impl Share {
+    pub(super) fn into_part(self) -> (Vec<Key>, Part) {
+        let (keys, uses) = self.uses.into_iter().unzip();
+        (keys, Part { uses, pages: self.pages, key_events: self.key_events })
+    }
+}
+
+/// Runs a command at a time and with a random seed. Returns `None` if it needs further fetches.
+pub(super) fn evaluate(
+    cx: &mut Context<'_>,
+    command: &Command,
+    fetches: &mut Fetches,
+    ((unix_ms, time_us), seed): ((u64, u64), u64),
+) -> Option<Plan> {
+    if let Command::GetMany { keys } = command {
+        return Some(Plan::reading_all(fetches, read_many(fetches, keys)));
+    }
+    // Only the leader of a key decides that it has expired.
+    let values = fetches.keys.values().flat_map(|it| &it.value);
+    let unix_ms = values.filter_map(|it| it.expiry_ms.checked_sub(1)).fold(unix_ms, u64::min);
+    let page_bytes = cx.partitions.chunked.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES);
+    let transaction = if let Command::Transaction(it) = command { Some(it) } else { None };
+    let environment = Environment {
+        unix_ms,
+        time_us,
+        seed,
+        feature_level: cx.view.layout().map_or(u32::MAX, |layout| layout.feature_level),
+        value_bytes_max: transaction.map_or(u64::MAX, |it| it.value_bytes_max),
+        page_bytes: Some(page_bytes),
+        spent_steps: 0,
+    };
+    let mut run = Run {
+        cx,
+        fetches,
+        page_bytes,
+        cold: BTreeSet::new(),
+        moved_bytes: 0,
+        reach: Reach::default(),
+    };
+    let (result, cold, reach) = (run.plan(command, environment), run.cold, run.reach);
+    let wanted = match result {
+        Ok(plan) => return Some(plan),
+        Err(Stop::Aborted(fault)) => Err(fault),
+        Err(Stop::Unlisted) => Err(cannot_list()),
+        Err(Stop::Missing(mut keys)) => {
+            if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {
+                keys.append(&mut guess_keys(cx, (script, environment), fetches, reach));
+            }
+            fetches.want_missing(keys)
+        }
+        Err(Stop::Cold) => Ok(()),
+    };
+    if let Err(fault) = wanted {
+        // The cause may be that the keys were not read at one instant.
+        let reply = Reply::Fault(fault);
+        return Some(Plan { has_read: true, ..Plan::reading_all(fetches, reply) });
+    }
+    fetches.want_pages(cold);
+    None
+}
+
+fn read_many(fetches: &Fetches, keys: &[Key]) -> Reply {
+    let entries = keys.iter().filter_map(|key| fetches.reads.get(key)).flat_map(|it| &it.siblings);
+    if entries.map(|it| it.payload.len()).sum::<usize>() > ANSWER_BYTES_MAX {
+        return Reply::Fault(answer_too_long());
+    }
+    let items = keys.iter().map(|key| (key.clone(), fetches.reads.get(key).cloned())).collect();
+    Reply::Page(Page { items, next: Token(0) })
+}
+
+/// Runs a transaction, or the MSET or DEL of a linearizable bucket. The plan has no effects yet.
+fn run_command(
+    keyspace: &mut Keyspace<'_>,
+    command: &Command,
+    fetches: &Fetches,
+) -> Result<Plan, Stop> {
+    if let Command::Transaction(transaction) = command {
+        let mut plan = Plan::new(Evaluated::of(eval::run(keyspace, transaction)?).into_reply());
+        transaction.watched.iter().for_each(|(key, _)| plan.check(fetches, key));
+        return Ok(plan);
+    }
+    typed::run(keyspace, command, false)?;
+    let written = |count: usize| Reply::BatchWritten {
+        count: u32::try_from(count).unwrap_or(u32::MAX),
+        isolated: true,
+        events: Vec::new(),
+    };
+    Ok(if matches!(command, Command::DeleteMany { .. }) {
+        let existing = fetches.keys.values().filter(|it| absent_at(&it.version).is_none());
+        Plan::reading_all(fetches, written(existing.count()))
+    } else {
+        Plan::new(written(command.keys().count()))
+    })
+}
+
+impl Run<'_, '_> {
+    fn plan(&mut self, command: &Command, environment: Environment) -> Result<Plan, Stop> {
+        let fetches = self.fetches;
+        let source = &mut |id| fetches.page(id, &mut self.cold);
+        let view = self.cx.view;
+        let buckets = |id| view.upgraded_layout("MOVE")?.destination(id);
+        let mut keyspace = Keyspace::new(environment, fetches.values())
+            .with_buckets(&buckets)
+            .with_pages(source)
+            .with_events(self.cx.partitions.stream.wants_key_events);
+        let result = run_command(&mut keyspace, command, fetches);
+        let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;
+        self.cx.turn_budget.spend(self.cx.now.mono, steps);
+        if matches!(result, Err(Stop::Missing(_))) {
+            self.reach = Reach { steps: keyspace.steps(), keys: keyspace.read_keys().count() };
+        }
+        let mut plan = result?;
+        plan.published = keyspace.take_published();
+        for key in keyspace.read_keys() {
+            plan.check(fetches, key);
+            plan.has_read = true;
+        }
+        for event in keyspace.take_events() {
+            plan.share(fetches, &event.key).key_events.push(event);
+        }
+        for (key, effect) in keyspace.into_effects() {
+            let share = plan.share(fetches, &key);
+            match self.change(fetches.partition(&key), effect, &mut share.pages) {
+                Ok(change) => share.uses.entry(key).or_default().change = Some(change),
+                // The other collections name their cold pages too.
+                Err(Stop::Cold) => {}
+                Err(stop) => return Err(stop),
+            }
+        }
+        if self.cold.is_empty() { Ok(plan) } else { Err(Stop::Cold) }
+    }
+
+    /// Turns an effect into plain data, which the leader of `partition` can apply without a read.
+    fn change(
+        &mut self,
+        partition: PartitionId,
+        effect: Effect,
+        pages: &mut PageWrites,
+    ) -> Result<Change, Stop> {
+        let (mut collection, expiry_ms, keeps_value) = match effect {
+            Effect::Delete => return Ok(Change::Delete),
+            Effect::Store { kind, payload, expiry_ms, keeps_value } => {
+                if Head::decode(kind, &payload).is_none() {
+                    let value = KeyValue { kind, payload, expiry_ms };
+                    return Ok(Change::Store { value, keeps_value });
+                }
+                (Paged::open(kind, payload, self.page_bytes), expiry_ms, keeps_value)
+            }
+            Effect::StoreInPages { collection, expiry_ms } => (*collection, expiry_ms, false),
+        };
+        if let Some(alias) = collection.head().map(|head| head.generation) {
+            match self.fetches.generation_in(partition, alias) {
+                Some(generation) => collection.set_generation(generation),
+                None => collection = self.copy(collection)?,
+            }
+        }
+        let kind = collection.kind();
+        let payload = pages.add(collection, Generation::of_random(self.cx.random.random()));
+        Ok(Change::Store { value: KeyValue { kind, payload, expiry_ms }, keeps_value })
+    }
+
+    /// Pages stay in their partition, so a collection that leaves it needs new ones.
+    fn copy(&mut self, mut collection: Paged) -> Result<Paged, Stop> {
+        let kind = collection.kind();
+        self.moved_bytes += collection.bytes();
+        if self.moved_bytes > BATCH_BYTES_MAX {
+            return Err(Stop::Aborted(aborted(format!(
+                "at most {BATCH_BYTES_MAX} bytes can move to another partition; give both keys one \
+                 {{tag}}, or work in parts, with {}",
+                kind.ranged_command()
+            ))));
+        }
+        let inline = collection.inline(&mut |id| self.fetches.page(id, &mut self.cold))?;
+        Ok(Paged::open(kind, inline, self.page_bytes).into_new())
+    }
+}

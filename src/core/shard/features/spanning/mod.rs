@@ -1,0 +1,28 @@
+//! The coordinator of transactions whose keys lie in several partitions, from feature level 5 on.
+//!
+//! It fetches the keys from their leaders, runs the commands on that copy, and commits the effects
+//! in two phases. `consensus/intents/` has the leaders' side.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `driver` | the attempts of one transaction, and how it ends |
+//! | `commit` | the rounds after the evaluation |
+//! | `subject` | what all attempts share |
+//! | `rounds` | sends one step to each of some leaders, and decides how long that may take |
+//! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
+//! | `evaluation` | runs the commands, and divides their effects among the partitions |
+//! | `scouting` | guesses the keys that a script has not declared |
+//! | `batches` | which transactions are written as batches instead |
+
+pub(super) mod batches;
+mod commit;
+mod driver;
+mod evaluation;
+mod fetches;
+mod rounds;
+mod scouting;
+mod subject;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use driver::SpanningOp;

@@ -1,0 +1,236 @@
+//! Sends the steps of a transaction to the leaders, and decides how long they may take.
+//!
+//! A *round* has at most one step for each partition, and the next begins when all are answered.
+//! The log's client answers every step by its deadline. Unless the client chose a timeout, each
+//! round gets the default one anew: waiting for a hot key is no error, but a silent partition is.
+
+use std::collections::BTreeMap;
+
+use crate::api::transaction::Arrival;
+use crate::api::{Fault, Request};
+use crate::hash::PartitionId;
+use crate::limits::{
+    INTENT_PATIENCE_MS, LARGE_SCRIPT_TIMEOUT_MS, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS,
+};
+use crate::shard::calls::log_requests::{copies_for, submit_step};
+use crate::shard::calls::{Context, OperationId};
+use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
+use crate::shard::protocol::{Copies, byte, remaining_ms_floor};
+use crate::shard::view::{Demand, Quorum};
+use crate::time::Mono;
+
+/// The request index of the steps whose answers nobody waits for. Others use their partition's.
+const UNAWAITED: usize = u16::MAX as usize;
+/// The round trips that may pass between two steps in one partition.
+const PATIENCE_ROUND_TRIPS: u64 = 6;
+/// The keys and the bytes that a slow cluster handles in a millisecond.
+const KEYS_PER_MS: usize = 10;
+const BYTES_PER_MS: usize = 2_000;
+/// The same for a partition, whose log may need an election first, in milliseconds.
+const PARTITION_MS: usize = 5;
+
+#[derive(Debug)]
+pub(super) struct Rounds {
+    pub(super) operation: OperationId,
+    pub(super) attempt: AttemptId,
+    /// The options of the client's request.
+    pub(super) request: Request,
+    began: Mono,
+    /// The time that it may need because of its size, in milliseconds.
+    work_ms: u64,
+    /// The longest round so far, in milliseconds.
+    slowest_ms: u64,
+    round_began: Mono,
+    unanswered: usize,
+    /// The partitions in which it may have a reservation or an intent.
+    participants: BTreeMap<PartitionId, Participant>,
+}
+
+#[derive(Debug, Default)]
+struct Participant {
+    permit: Permit,
+    may_have_intent: bool,
+    /// When the current attempt last sent a step there.
+    contacted: Option<Mono>,
+}
+
+impl Rounds {
+    pub(super) fn new(cx: &mut Context<'_>, age: Arrival, request: Request) -> Self {
+        Self {
+            operation: cx.operations.open(),
+            attempt: AttemptId { age, number: 0 },
+            request,
+            began: cx.now.mono,
+            work_ms: 0,
+            slowest_ms: 0,
+            round_began: cx.now.mono,
+            unanswered: 0,
+            participants: BTreeMap::new(),
+        }
+    }
+
+    /// Allows time for a transaction of this size.
+    pub(super) fn allow_for(&mut self, partitions: usize, keys: usize, bytes: usize) {
+        let partitions = partitions.max(self.participants.len());
+        let ms = PARTITION_MS * partitions + keys / KEYS_PER_MS + bytes / BYTES_PER_MS;
+        self.work_ms = self.work_ms.max(ms as u64).min(LARGE_SCRIPT_TIMEOUT_MS);
+    }
+
+    pub(super) fn work_ms(&self) -> u64 {
+        self.work_ms
+    }
+
+    /// What its size adds to timeouts, which must hold on a busy machine too.
+    fn allowance_ms(&self) -> u64 {
+        (4 * self.work_ms).min(LARGE_SCRIPT_TIMEOUT_MS)
+    }
+
+    /// The time for a round that begins now, in milliseconds.
+    pub(super) fn left_ms(&self, now: Mono) -> u32 {
+        let timeout_ms = u64::from(self.request.left_ms);
+        let deadline = if self.request.is_timeout_chosen {
+            self.began.plus_ms(timeout_ms)
+        } else {
+            now.plus_ms(timeout_ms).plus_ms(self.allowance_ms())
+        };
+        remaining_ms_floor(now, deadline)
+    }
+
+    /// Fails if it is too late to go on reading. A round is never cut short, because that could
+    /// leave the outcome unknown.
+    pub(super) fn check_time(&self, now: Mono) -> Result<(), Fault> {
+        let limit_ms = SPANNING_TIMEOUT_MS.max(self.request.left_ms.into()) + self.allowance_ms();
+        if self.left_ms(now) == 0 {
+            return Err(Fault::TimedOut);
+        }
+        if now.ms_since(self.began) >= limit_ms {
+            let detail = format!(
+                "the transaction did not get all its keys within {limit_ms} ms; nothing was \
+                 applied; retry, or give hot keys one {{tag}}"
+            );
+            return Err(Fault::Unavailable { needed: 1, answered: 0, detail });
+        }
+        Ok(())
+    }
+
+    /// How long others must wait for its next step. An attempt that was too slow doubles that.
+    fn patience_ms(&self, cx: &Context<'_>) -> u64 {
+        let distance_ms = PATIENCE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
+        let measured_ms = if self.attempt.number == 0 { 0 } else { 2 * self.slowest_ms };
+        measured_ms.max(u64::from(INTENT_PATIENCE_MS) + distance_ms + self.allowance_ms())
+    }
+
+    /// The replicas of a partition that the client's level asks for, if they can be reached.
+    fn copies(
+        &self,
+        cx: &Context<'_>,
+        partition: PartitionId,
+        is_write: bool,
+    ) -> Result<Copies, Fault> {
+        let replicas = cx.view.replicas(partition);
+        let writers = Quorum::of_write(cx.view, &self.request, replicas)?;
+        Quorum::of_read(cx.view, &self.request, replicas)?;
+        let demand = if is_write { Demand::of_write } else { Demand::of_read }(&self.request);
+        let wants_more = is_write && writers.size() > Quorum::majority(replicas).size();
+        if wants_more || demand.is_by_site() {
+            Quorum::new(cx.view, demand, replicas).check_reachable(cx.view)?;
+        }
+        Ok(copies_for(demand, if wants_more { byte(writers.size()) } else { 1 }))
+    }
+
+    /// Adds a step to the current round.
+    pub(super) fn ask(&mut self, cx: &mut Context<'_>, partition: PartitionId, mut step: Step) {
+        let (now, origin) = (cx.now.mono, cx.origin_of(self.operation, partition.0.into()));
+        (self.unanswered, self.round_began) = (self.unanswered + 1, now);
+        step.patience_ms = u32::try_from(self.patience_ms(cx)).unwrap_or(u32::MAX);
+        let participant = self.participants.entry(partition).or_default();
+        participant.contacted = Some(now);
+        participant.may_have_intent |= matches!(step.action, Action::Prepare { .. });
+        match self.copies(cx, partition, step.is_write()) {
+            Ok(copies) => submit_step(cx, origin, (partition, self.left_ms(now)), step, copies),
+            Err(fault) => cx.fail(origin, fault),
+        }
+    }
+
+    /// Sends a step whose loss others make up for.
+    pub(super) fn tell(&self, cx: &mut Context<'_>, partition: PartitionId, action: Action) {
+        self.send_unawaited(cx, partition, Step::new(self.attempt, action));
+    }
+
+    pub(super) fn send_unawaited(&self, cx: &mut Context<'_>, partition: PartitionId, step: Step) {
+        let patience_ms = u32::try_from(self.patience_ms(cx)).unwrap_or(u32::MAX);
+        let step = Step { patience_ms, ..step };
+        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false).max(patience_ms);
+        let origin = cx.origin_of(self.operation, UNAWAITED);
+        submit_step(cx, origin, (partition, left_ms), step, Copies::Any(1));
+    }
+
+    /// The partition that has answered, unless nobody waits for that step.
+    pub(super) fn on_answer(&mut self, request_index: usize, now: Mono) -> Option<PartitionId> {
+        let number = u16::try_from(request_index).ok().filter(|_| request_index != UNAWAITED)?;
+        self.unanswered -= 1;
+        self.slowest_ms = self.slowest_ms.max(now.ms_since(self.round_began));
+        Some(PartitionId(number))
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    pub(super) fn permit(&self, partition: PartitionId) -> Permit {
+        self.participants.get(&partition).map(|it| it.permit).unwrap_or_default()
+    }
+
+    pub(super) fn set_permit(&mut self, partition: PartitionId, permit: Permit) {
+        self.participants.entry(partition).or_default().permit = permit;
+    }
+
+    /// The partitions whose reservations should be renewed.
+    pub(super) fn neglected(&self, cx: &Context<'_>) -> Vec<PartitionId> {
+        let ms_max = self.patience_ms(cx) / 3;
+        let is_due = |at| cx.now.mono.ms_since(at) > ms_max;
+        let due = self.participants.iter().filter(|(_, it)| it.contacted.is_some_and(is_due));
+        due.map(|(&partition, _)| partition).collect()
+    }
+
+    /// A partition has nothing of this transaction any more.
+    pub(super) fn on_released(&mut self, partition: PartitionId) {
+        self.participants.remove(&partition);
+    }
+
+    /// Gives up the reservations and intents in some partitions.
+    pub(super) fn release(
+        &mut self,
+        cx: &mut Context<'_>,
+        is_chosen: impl Fn(PartitionId) -> bool,
+    ) {
+        let chosen: Vec<_> = self.participants.extract_if(.., |&it, _| is_chosen(it)).collect();
+        for (partition, _) in chosen {
+            self.tell(cx, partition, Action::Resolve(Resolution::Abort));
+        }
+    }
+
+    pub(super) fn may_have_intents(&self) -> bool {
+        self.attempt.number > 0 && self.participants.values().any(|it| it.may_have_intent)
+    }
+
+    /// Drops the intents, and keeps the reservations.
+    pub(super) fn drop_intents(&mut self, cx: &mut Context<'_>) {
+        for (&partition, _) in self.participants.iter().filter(|(_, it)| it.may_have_intent) {
+            self.tell(cx, partition, Action::Resolve(Resolution::Retry));
+        }
+        self.participants.values_mut().for_each(|it| it.may_have_intent = false);
+    }
+
+    pub(super) fn next_attempt(&mut self) {
+        self.attempt.number += 1;
+        self.participants.values_mut().for_each(|it| it.contacted = None);
+    }
+
+    /// Gives the steps that follow the client's reply time of their own.
+    pub(super) fn restart_clock(&mut self, cx: &Context<'_>) {
+        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false);
+        (self.began, self.request.left_ms) = (cx.now.mono, left_ms);
+        self.request.is_timeout_chosen = false;
+    }
+}

@@ -1,0 +1,171 @@
+//! The keys that unfinished transactions have locked, as one replica knows them.
+//!
+//! A key is locked from when the replica hears of an entry with its intent, whether it votes or
+//! not. It is free again once that entry can no longer be decided, or the log is applied up to a
+//! ledger without the intent. Repair may bring that ledger ahead of the transaction's values.
+//!
+//! Nothing here is stored. A restart reads the ledger and the replica's vote.
+//! `replication/holds/` makes plain requests wait for these locks.
+
+use super::Partition;
+use crate::causality::{Dot, Object, PartitionClock, RoundId};
+use crate::hash::{BucketId, Token};
+use crate::ordering::OrderBy;
+use crate::shard::protocol::consensus::{Ballot, LogEntry};
+use crate::shard::protocol::ledger::{Intent, Ledger, Lock};
+use crate::shard::protocol::steps::AttemptId;
+use crate::shard::replica::Duty;
+use crate::time::Mono;
+
+#[derive(Debug, Default)]
+pub(crate) struct Locks {
+    holders: Vec<Holder>,
+    /// The number of the last holder.
+    newest: u64,
+    /// The ledger is still on disk, or corrupt.
+    pub(crate) is_unread: bool,
+    /// Until then, a transaction that was prepared before this start may still be locking keys.
+    pub(crate) unsure_until: Mono,
+}
+
+/// The locks of one intent.
+#[derive(Debug)]
+struct Holder {
+    id: AttemptId,
+    /// Orders the holders by when this replica heard of them.
+    number: u64,
+    /// Sorted by token.
+    locks: Vec<Lock>,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The intent is in an entry with this ballot, index and last dot.
+    Proposed((Ballot, u64), Dot),
+    Stored,
+    /// The ledger with this dot no longer lists the intent.
+    Resolved(Dot),
+}
+
+/// The keys of a partition that a request uses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Keys {
+    At(Token),
+    Of(BucketId),
+    All,
+}
+
+impl Locks {
+    /// Whether no key is locked, which is all that most requests need to ask.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.holders.is_empty() && !self.is_unread
+    }
+
+    /// Whether one of these keys may be locked.
+    #[inline]
+    pub(crate) fn cover(&self, keys: Keys) -> bool {
+        !self.is_empty() && (self.is_unread || self.cover_up_to(keys, self.newest))
+    }
+
+    /// Names the current locks, so that a request need not wait for later ones.
+    pub(crate) fn newest(&self) -> u64 {
+        self.newest
+    }
+
+    /// Whether one of these keys still has a lock from when [`Locks::newest`] was `number`.
+    pub(crate) fn cover_up_to(&self, keys: Keys, number: u64) -> bool {
+        self.holders.iter().filter(|it| it.number <= number).any(|holder| match keys {
+            Keys::At(token) => holder.at(token).next().is_some(),
+            Keys::Of(bucket) => holder.locks.iter().any(|lock| lock.bucket == bucket),
+            Keys::All => true,
+        })
+    }
+
+    /// The number of intents in the stored ledger.
+    pub(crate) fn stored(&self) -> usize {
+        self.holders.iter().filter(|it| it.stage == Stage::Stored).count()
+    }
+
+    /// The rounds that the coming values of a key will name (`causality/rounds.rs`).
+    pub(super) fn rounds(&self, token: Token) -> impl Iterator<Item = RoundId> {
+        self.holders.iter().flat_map(move |it| it.at(token)).filter_map(|lock| lock.round)
+    }
+
+    /// Locks the keys of the intents that an entry proposes.
+    pub(super) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {
+        let Some(ledger) = Ledger::item_in(entry).and_then(|it| Ledger::of(&it.object)) else {
+            return;
+        };
+        let position = (ballot, entry.head.id.index);
+        for intent in ledger.intents {
+            let proposed = Stage::Proposed(position, entry.head.last);
+            let holder = self.holder_of(intent, proposed);
+            if matches!(holder.stage, Stage::Proposed(earlier, _) if earlier < position) {
+                holder.stage = proposed;
+            }
+        }
+    }
+
+    /// Follows the stored ledger.
+    pub(super) fn on_ledger(&mut self, object: &Object) {
+        self.is_unread = false;
+        let dot = object.dots().max().unwrap_or_default();
+        let is_earlier = |holder: &&mut Holder| match holder.stage {
+            Stage::Proposed(_, last) => last < dot,
+            Stage::Stored => true,
+            Stage::Resolved(_) => false,
+        };
+        self.holders.iter_mut().filter(is_earlier).for_each(|it| it.stage = Stage::Resolved(dot));
+        for intent in Ledger::of(object).unwrap_or_default().intents {
+            self.holder_of(intent, Stage::Stored).stage = Stage::Stored;
+        }
+    }
+
+    /// Frees what the log has passed. It is `applied` up to this ballot and index, if known.
+    pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
+        let position = clock.log_position();
+        self.holders.retain(|holder| match holder.stage {
+            Stage::Proposed(at, last) => applied < Some(at) && clock.base_of(last.actor) < last.seq,
+            Stage::Stored => true,
+            Stage::Resolved(dot) => position < dot,
+        });
+    }
+
+    /// The holder of an intent, which begins at `stage` if it is new.
+    fn holder_of(&mut self, Intent { id, locks, .. }: Intent, stage: Stage) -> &mut Holder {
+        if let Some(index) = self.holders.iter().position(|it| it.id == id) {
+            let holder = &mut self.holders[index];
+            if holder.locks != locks {
+                // A step that was withdrawn has run again, in another round.
+                let new = locks.into_iter().filter(|it| !holder.at(it.token).any(|old| old == it));
+                let new: Vec<Lock> = new.collect();
+                holder.locks.extend(new);
+                holder.locks.order_by_key(|lock| lock.token);
+            }
+            return holder;
+        }
+        // A write that slipped in between two attempts would fail the second one too.
+        let earlier = self.holders.iter().find(|it| it.id.age == id.age).map(|it| it.number);
+        self.newest += 1;
+        self.holders.push(Holder { id, number: earlier.unwrap_or(self.newest), locks, stage });
+        self.holders.last_mut().expect("it was just added")
+    }
+}
+
+impl Holder {
+    fn at(&self, token: Token) -> impl Iterator<Item = &Lock> {
+        let from = &self.locks[self.locks.partition_point(|lock| lock.token < token)..];
+        from.iter().take_while(move |lock| lock.token == token)
+    }
+}
+
+impl Partition {
+    /// Whether this replica may have forgotten a lock that a transaction still relies on.
+    #[inline]
+    pub(crate) fn may_lack_locks(&self, now: Mono) -> bool {
+        now < self.locks.unsure_until
+            && (self.locks.is_unread || self.doubt.is_total || !self.may(Duty::Vote))
+    }
+}

@@ -1,0 +1,62 @@
+//! How the leader of a plain write counts the replicas at which its key is locked.
+//!
+//! They count for the write's quorum, because they have stored it. The reply also needs so many
+//! replicas without a lock that one of them is in every majority.
+
+use crate::causality::NodeId;
+use crate::shard::calls::{CallState, Collector, Responder};
+use crate::shard::protocol::Nack;
+use crate::shard::view::{Demand, Quorum, ShardView};
+
+/// The replicas that have stored a write, and have yet to say that its keys are free.
+#[derive(Debug, Default)]
+pub(crate) struct LockedReplicas(Vec<NodeId>);
+
+impl LockedReplicas {
+    /// Why the outcome of a write is unknown if they delay it until its deadline.
+    pub(crate) const DETAIL: &str =
+        "it is stored, but a transaction that may use the same key did not finish in time";
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn insert(&mut self, node: NodeId) {
+        self.0.push(node);
+    }
+
+    /// Returns whether the node was among them.
+    pub(crate) fn remove(&mut self, node: NodeId) -> bool {
+        self.0.iter().position(|&it| it == node).map(|index| self.0.swap_remove(index)).is_some()
+    }
+
+    /// Records the first answer of a replica. Returns `false` for any other.
+    #[inline]
+    pub(crate) fn record(
+        &mut self,
+        replicas: &mut Collector,
+        by: Responder,
+        refusal: Option<Nack>,
+    ) -> bool {
+        let is_locked = refusal == Some(Nack::LOCKED);
+        let is_first = replicas.record(by, CallState::of(refusal.filter(|_| !is_locked), ()));
+        if is_first && is_locked {
+            self.insert(by.from);
+        }
+        is_first
+    }
+
+    /// Whether they delay the reply to a write that this node leads in a replica `set`.
+    pub(crate) fn delay(
+        &self,
+        view: &ShardView,
+        (demand, set): (Demand, &[NodeId]),
+        replicas: &Collector,
+    ) -> bool {
+        let is_locked = |node: &NodeId| self.0.contains(node);
+        let has_stored = |node: &&NodeId| view.is_me(**node) || replicas.has_answered(**node);
+        set.iter().any(is_locked)
+            && Quorum::new(view, demand, set).awaits_intents()
+            && 2 * set.iter().filter(has_stored).filter(|it| !is_locked(it)).count() < set.len()
+    }
+}

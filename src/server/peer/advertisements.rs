@@ -1,0 +1,38 @@
+//! Tells the other members what they need for this node's part in the discovery by Redis clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use peerage_core::cluster::LayoutExt;
+use peerage_core::limits::SWEEP_MS;
+use peerage_core::wire::{Discovery, peer};
+use tokio::time::timeout;
+
+use crate::shared::Shared;
+
+/// Sends the node's advertisement over each link that has not carried it, while the node runs.
+pub(crate) async fn announce(shared: Arc<Shared>) {
+    let (mut views, mut sent) = (shared.view.subscribe(), BTreeMap::new());
+    loop {
+        // A new view may have a new link.
+        let _ = timeout(Duration::from_millis(SWEEP_MS), views.changed()).await;
+        let layout = views.borrow().layout.clone();
+        let Some(layout) = layout.filter(|layout| layout.has_level_5()) else { continue };
+        let links: Vec<_> = shared
+            .peers
+            .change(|peers| peers.values().filter_map(|it| it.control.clone()).collect());
+        let mut discovery = Discovery::of(&shared.stats.gauges);
+        discovery.peers.retain(|&node, _| {
+            layout.roles.contains_key(&node) || shared.peers.control(node).is_some()
+        });
+        let own = discovery.own;
+        drop(discovery);
+        sent.retain(|id, told| *told == own && links.iter().any(|link| link.id == *id));
+        for link in links.iter().filter(|link| link.protocol >= 5) {
+            if !sent.contains_key(&link.id) && link.push(peer::encode_advertisement(&own)) {
+                sent.insert(link.id, own);
+            }
+        }
+    }
+}

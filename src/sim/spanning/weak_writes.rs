@@ -1,0 +1,201 @@
+//! Two clients that race a transaction across partitions with a `SET` or `DEL` at level `one`.
+//!
+//! Each trial stores a new key on all replicas. The transaction then changes that key only if it
+//! still has its first value, so in either order the write at `one` has the last word.
+//!
+//! - SP3: the transaction does not undo that write.
+//!
+//! A `DEL` at `one` removes only what its replica has heard of. So it is judged only if it was
+//! acknowledged before any replica stored the transaction's value, and faults may excuse it.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use peerage_core::causality::ActorExt;
+use peerage_core::hash::Key;
+use peerage_core::shard::Record;
+use rand::RngExt as _;
+
+use super::{RECOVERY_US, last_reply, may_begin, step_us};
+use crate::account::LOST_WRITE;
+use crate::clients::Clients;
+use crate::clients::family::{self, ClientFamily};
+use crate::clients::io::Io;
+use crate::oracle::ledger::Event;
+use crate::resp::replies::Reply;
+use crate::resp::{Words, words};
+use crate::world::{Family, SimEvent, World};
+
+const NOT_UNDONE: &str = "SP3 a transaction undoes no write at one";
+const UNHEARD: &str = "during a fault, a delete at one missed a transaction";
+pub(crate) const CONNECTIONS: usize = 2;
+const PREFIX: &str = "log:weak";
+/// The value that the script writes.
+const CHANGED: &str = "changed";
+const SCRIPT: &str = "redis.call('incr', KEYS[1]) if redis.call('get', KEYS[2]) == 'first' then \
+                      redis.call('set', KEYS[2], ARGV[1]) end";
+/// A trial begins at one in so many ticks.
+const TICKS_PER_TRIAL: u32 = 8;
+/// The time in which all replicas of a healthy cluster hear of a write.
+const HEARING_US: u64 = 1_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct WeakWriters {
+    connections: Range<usize>,
+    /// What each client is doing for the last trial.
+    steps: [Option<Step>; CONNECTIONS],
+    trials: Vec<Trial>,
+    final_values: Vec<Reply>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Store,
+    Transact,
+    WaitUntil(u64),
+    Write,
+    ReadAll,
+}
+
+#[derive(Debug, Default)]
+struct Trial {
+    deletes: bool,
+    began_us: u64,
+    /// When the write at `one` was acknowledged.
+    acknowledged_us: Option<u64>,
+    /// When a replica first stored the transaction's value.
+    changed_us: Option<u64>,
+    /// The plain writes of the key.
+    events: BTreeSet<Event>,
+}
+
+impl WeakWriters {
+    pub(crate) fn new(connections: Range<usize>) -> Self {
+        Self { connections, ..Self::default() }
+    }
+
+    fn send(&mut self, io: &mut Io<'_>, index: usize, step: Step, level: &str, command: Words) {
+        let client = self.connections.start + index;
+        let via = io.env.rng_now(Family::Wire, client, 3).random_range(0..io.hosts.len());
+        let pipeline =
+            [words("SELECT 1"), words(&format!("KV.CONSISTENCY LEVEL {level}")), command];
+        self.steps[index] = io.send_resp(client, via, &pipeline).then_some(step);
+    }
+
+    fn begin_race(&mut self, io: &mut Io<'_>, key: &str) {
+        let command = ["EVAL", SCRIPT, "2", &format!("{key}:home"), key, CHANGED].map(String::from);
+        self.send(io, 0, Step::Transact, "quorum", command.to_vec());
+        let client = self.connections.start + 1;
+        let delay_us =
+            io.env.rng_now(Family::Wire, client, 4).random_range(0..=8 * step_us(io.env));
+        self.steps[1] = Some(Step::WaitUntil(io.env.now_us + delay_us));
+        io.env.schedule(delay_us, SimEvent::Client { client });
+    }
+}
+
+impl ClientFamily for WeakWriters {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    fn advance(&mut self, io: &mut Io<'_>, index: usize) {
+        let Some(step) = self.steps[index] else { return };
+        let number = self.trials.len() - 1;
+        let (trial, key) = (&mut self.trials[number], key(number));
+        if let Step::WaitUntil(at_us) = step {
+            if at_us <= io.env.now_us {
+                let line =
+                    if trial.deletes { format!("DEL {key}") } else { format!("SET {key} last") };
+                self.send(io, index, Step::Write, "one", words(&line));
+            }
+        } else if let Some(reply) = last_reply(io, self.connections.start + index) {
+            self.steps[index] = None;
+            match (step, reply) {
+                (Step::Store, Reply::Text(_)) => self.begin_race(io, &key),
+                (Step::Write, Reply::Text(_)) => trial.acknowledged_us = Some(io.env.now_us),
+                (Step::ReadAll, Reply::Array(values)) => self.final_values = values,
+                _ => {}
+            }
+        }
+    }
+
+    fn tick(&mut self, io: &mut Io<'_>) {
+        (0..CONNECTIONS).for_each(|index| self.advance(io, index));
+        let mut random = io.env.rng_now(Family::Wire, self.connections.start, 4);
+        if self.steps.iter().all(Option::is_none)
+            && may_begin(io)
+            && random.random_ratio(1, TICKS_PER_TRIAL)
+        {
+            let command = words(&format!("SET {} first", key(self.trials.len())));
+            self.trials.push(Trial {
+                deletes: random.random(),
+                began_us: io.env.now_us,
+                ..Trial::default()
+            });
+            self.send(io, 0, Step::Store, "all", command);
+        }
+    }
+
+    fn end(&mut self, _io: &mut Io<'_>) {
+        self.steps = [None; CONNECTIONS];
+    }
+
+    fn observe(&mut self, record: &Record, now_us: u64) {
+        let name = record.key.bytes.strip_prefix(PREFIX.as_bytes());
+        let number = name.and_then(|it| str::from_utf8(it).ok()?.parse::<usize>().ok());
+        let number = number.filter(|_| !record.key.bucket.is_internal());
+        let Some(trial) = number.and_then(|it| self.trials.get_mut(it)) else { return };
+        let plain = record.dots.iter().filter(|dot| !dot.actor.is_log());
+        trial.events.extend(plain.map(|&dot| (record.partition, dot)));
+        if record.object.entries.iter().any(|it| it.payload == CHANGED) {
+            trial.changed_us.get_or_insert(now_us);
+        }
+    }
+}
+
+impl Trial {
+    /// Whether the transaction's value may be the key's last.
+    fn may_stay_changed(&self, world: &mut World) -> bool {
+        let (Some(acknowledged_us), Some(changed_us)) = (self.acknowledged_us, self.changed_us)
+        else {
+            return self.acknowledged_us.is_none();
+        };
+        let World { truth, env, hosts, .. } = world;
+        let is_lost = |&event: &Event| {
+            truth.history.is_lost(event) || !(0..hosts.len()).any(|it| truth.is_on_disk(it, event))
+        };
+        let (from_us, to_us) = (self.began_us.saturating_sub(RECOVERY_US), changed_us + HEARING_US);
+        let was_calm = truth.health.after_calm(from_us, to_us - from_us) == Some(to_us);
+        self.deletes && (changed_us <= acknowledged_us || env.books.excuses(UNHEARD, !was_calm))
+            || env.books.excuses(LOST_WRITE, self.events.iter().any(is_lost))
+    }
+}
+
+fn key(trial: usize) -> String {
+    format!("{PREFIX}{trial}")
+}
+
+/// Reads the key of every trial from the healed cluster.
+pub(super) fn check_final_state(world: &mut World) {
+    family::finish_reads(world, |Clients { weak_writers: writers, .. }, io| {
+        let is_unread = writers.final_values.len() < writers.trials.len();
+        if writers.steps[0].is_some() {
+            writers.advance(io, 0);
+        } else if is_unread {
+            let command = words("MGET").into_iter().chain((0..writers.trials.len()).map(key));
+            writers.send(io, 0, Step::ReadAll, "all", command.collect());
+        }
+        is_unread.then(|| key(0))
+    });
+    let WeakWriters { trials, final_values, .. } = &mut world.clients.weak_writers;
+    let trials = std::mem::take(trials).into_iter().zip(std::mem::take(final_values));
+    for (number, (trial, value)) in trials.enumerate() {
+        if trial.acknowledged_us.is_some() {
+            world.env.books.check("SP3");
+        }
+        if matches!(value, Reply::Text(text) if text == CHANGED) && !trial.may_stay_changed(world) {
+            let text = format!("the transaction's value remains after {trial:?}");
+            world.truth.history.violate(NOT_UNDONE, &Key::plain(key(number)), text);
+        }
+    }
+}
