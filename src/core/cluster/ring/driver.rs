@@ -162,6 +162,9 @@ impl Submitted {
             match view.prepare(&self.command) {
                 Ok(prepared) if prepared.plan.is_noop => return Some(Ok(prepared.plan)),
                 Ok(prepared) => self.prepared = Some(prepared),
+                // A peer is starting, and the command waits as it does for this node's own start.
+                Err(it) if it.code == super::CODE_NO_CLUSTER && view.cx.chain.lists(view.cx.me) => {
+                }
                 Err(refusal) => return Some(Err(refusal)),
             }
         }

@@ -265,6 +265,20 @@ fn a_dead_node_is_not_removed_while_a_rebuild_needs_it() {
 }
 
 #[test]
+fn a_dead_node_is_not_removed_before_a_restarted_replica_has_reported() {
+    let mut world = bootstrapped(3);
+    report(&mut world, 0..3);
+    world.kill(2);
+    world.kill(1);
+    world.start(1);
+    world.run_ms(10_000);
+    let removal = Command::Remove(name("n2"));
+    assert_eq!(plan(&mut world, 0, &removal).unwrap_err().code, ring::CODE_NO_CLUSTER);
+    report(&mut world, [1]);
+    run(&mut world, 0, removal).unwrap();
+}
+
+#[test]
 fn a_change_that_waits_for_a_dead_node_says_so_and_goes_on_once_it_is_removed() {
     let mut world = bootstrapped(4);
     let newcomer = join(&mut world, 4, true);
