@@ -276,6 +276,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("humantime", &["client", "config", "cli", "server"]),
     ("hyper", &["server"]),
     ("hyper-util", &["server"]),
+    ("jiff", &["cli"]),
     ("lz4_flex", &["wire"]),
     ("mlua", &["redis"]),
     ("percent-encoding", &["api", "cli", "server"]),

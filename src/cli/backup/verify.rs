@@ -56,15 +56,9 @@ pub(super) struct Contents {
 pub(super) struct Counts {
     pub(super) keys: u64,
     pub(super) with_siblings: u64,
-    /// Keys with siblings of which one is not a string.
-    pub(super) with_typed_siblings: u64,
     pub(super) with_ttl: u64,
     /// Keys that are not strings.
     pub(super) typed: u64,
-    /// The highest feature level that the type of a value needs.
-    pub(super) feature_level: u32,
-    /// The length of the longest string, in bytes.
-    pub(super) longest_bytes: usize,
 }
 
 /// A backup that is being read.
@@ -186,14 +180,8 @@ impl Contents {
             let versions = || std::iter::once(&record.shown).chain(&record.siblings);
             counts.keys += 1;
             counts.with_siblings += u64::from(!record.siblings.is_empty());
-            counts.with_typed_siblings += u64::from(record.has_typed_sibling());
             counts.with_ttl += u64::from(versions().any(|it| it.expires_ms.is_some()));
             counts.typed += u64::from(record.shown.kind.is_some());
-            counts.feature_level = counts.feature_level.max(keys::feature_level(record));
-            // A merged value is written only where siblings cannot be.
-            let stored = versions().skip(usize::from(!record.siblings.is_empty()));
-            let lengths = stored.filter(|it| it.kind.is_none()).map(|it| it.value.len());
-            counts.longest_bytes = lengths.fold(counts.longest_bytes, usize::max);
         }
     }
 
@@ -201,8 +189,6 @@ impl Contents {
     pub(super) fn add_part(&mut self, part: Part, record: &Stored) {
         if part.is_first() {
             self.add(std::slice::from_ref(record));
-            let (_, counts) = self.buckets.last_mut().expect("keys follow their bucket");
-            counts.feature_level = counts.feature_level.max(3);
         }
     }
 

@@ -12,7 +12,7 @@ pub(crate) use buffer::Buffer;
 pub(crate) use download::{
     Attempt, Download, download, download_live, read_part, read_parts, show,
 };
-pub(crate) use upload::{Limits, Upload};
+pub(crate) use upload::{Limits, STORED_GROWTH, Upload};
 
 /// The place of a part in a backup or an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

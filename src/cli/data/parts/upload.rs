@@ -16,7 +16,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text;
 
 /// The stored form of a collection can be so many times as long as its JSON text.
-const STORED_GROWTH: usize = 4;
+pub(crate) const STORED_GROWTH: usize = 4;
 
 /// The size of a part in a convergent bucket, where each member may rewrite a record of its own.
 const CONVERGENT_PART_BYTES: usize = 8 * 1024;

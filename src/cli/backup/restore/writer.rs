@@ -19,7 +19,7 @@ use peerage_core::api::{PlacedBucket, collection};
 use peerage_core::hash::{BucketId, PartitionId};
 
 use super::plan::{Plan, Target};
-use super::retry;
+use crate::cli::backup::retry;
 use crate::cli::client::Client;
 use crate::cli::data::pages::{Stored, Version};
 use crate::cli::data::parts::{Part, Upload};
@@ -46,9 +46,11 @@ impl KeyWriter<'_> {
         let mut uploaded = 0;
         for record in records {
             let key = record.key.as_slice();
-            match self.versions(record)[..] {
+            match self.bucket.siblings.versions(record, self.now_ms)[..] {
                 [] => {}
-                [version] if version.kind.is_none() && self.bucket.allows_mult => {
+                [version]
+                    if version.kind.is_none() && self.bucket.policy.has(|it| it.allow_mult) =>
+                {
                     contended.push((key, vec![version]));
                 }
                 [version] if version.kind.is_none() => strings.push((key, version)),
@@ -63,7 +65,7 @@ impl KeyWriter<'_> {
             }
         }
         let count = uploaded + calls.len() + strings.len() + contended.len();
-        calls.extend(self.batches(&strings));
+        calls.extend(self.batches(&mut strings));
         retry::all(client, calls)?;
         if !contended.is_empty() {
             retry::until_done(client, |client| self.write_siblings(client, &contended))?;
@@ -95,25 +97,19 @@ impl KeyWriter<'_> {
         complete.map_or(Ok(false), |it| it.finish(client, &address).map(|_| true))
     }
 
-    /// The versions of a key to write, the oldest first.
-    fn versions<'r>(&self, record: &'r Stored) -> Vec<&'r Version> {
-        let is_live = |it: &&Version| it.expires_ms.is_none_or(|ms| ms > self.now_ms);
-        if !record.siblings.is_empty() && self.bucket.keeps_siblings && !record.has_typed_sibling()
-        {
-            return record.siblings.iter().rev().filter(is_live).collect();
-        }
-        std::iter::once(&record.shown).chain(&record.siblings).find(is_live).into_iter().collect()
-    }
-
-    /// Groups neighbours of one partition into batches that the nodes accept.
-    fn batches(&self, items: &[(&[u8], &Version)]) -> Vec<Call> {
+    /// Groups the keys of each partition into batches that the nodes accept.
+    fn batches(&self, items: &mut [(&[u8], &Version)]) -> Vec<Call> {
         let bytes_max = BATCH_BYTES_MAX.min(self.plan.value_bytes_max);
-        let bucket =
-            PlacedBucket::new(BucketId::named(&self.bucket.name), self.bucket.is_single_partition);
+        let is_single = self.bucket.policy.has(|it| it.single_partition);
+        let bucket = PlacedBucket::new(BucketId::named(&self.bucket.name), is_single);
+        let partition_of = |key: &[u8]| {
+            bucket.key(Bytes::copy_from_slice(key)).token.partition(self.plan.status.partitions)
+        };
+        // The bucket of the backup may have placed its keys by another policy.
+        items.sort_by_cached_key(|(key, _)| partition_of(key));
         let (mut calls, mut first, mut bytes, mut last) = (Vec::new(), 0, 0, PartitionId(0));
         for (index, (key, version)) in items.iter().enumerate() {
-            let token = bucket.key(Bytes::copy_from_slice(key)).token;
-            let partition = token.partition(self.plan.status.partitions);
+            let partition = partition_of(key);
             let size = key.len() + version.value.len() + ITEM_BYTES;
             if index > first && (partition != last || bytes + size > bytes_max) {
                 calls.push(self.batch(&items[first..index]));
