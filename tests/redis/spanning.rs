@@ -76,6 +76,18 @@ fn a_pipelined_script_keeps_its_place_among_the_commands_on_its_undeclared_keys(
 }
 
 #[test]
+fn a_cached_script_keeps_its_place_when_it_first_leaves_its_partition() {
+    let nodes = cluster(3, 1);
+    let sha = replies(&mut nodes[0].resp(), "SCRIPT LOAD return(redis.call('incr',ARGV[1]))");
+    for far in ["a", "b", "c"] {
+        let (mut client, script) = (nodes[0].resp(), format!("EVALSHA {sha} 1 near"));
+        last(&mut client, &format!("{script} near | {script} near"));
+        let commands = format!("SET {far} 5 | {script} {far} | GET {far} | INCR {far}");
+        assert_eq!(replies(&mut client, &commands), "OK | 6 | 6 | 7");
+    }
+}
+
+#[test]
 fn a_reader_never_sees_half_a_transaction() {
     let nodes = cluster(3, 1);
     beside(&nodes, "MULTI | SET a # | SET b # | EXEC", |client| {

@@ -77,9 +77,9 @@ pub struct Evaluated {
     pub(crate) published: Vec<(Bytes, Bytes)>,
     /// The dots of the writes, for the client's session.
     pub(crate) events: Vec<(PartitionId, Dot)>,
-    /// Whether a script has used keys outside the one partition of those that it declares.
+    /// Whether it ran scripts that can never use an undeclared key.
     #[serde(skip)]
-    pub(crate) has_roamed: bool,
+    pub(crate) is_confined: bool,
 }
 
 impl Value {
@@ -196,7 +196,7 @@ impl Value {
 impl Evaluated {
     /// A result without writes or messages.
     pub(crate) fn of(value: Value) -> Self {
-        Self { value, published: Vec::new(), events: Vec::new(), has_roamed: false }
+        Self { value, published: Vec::new(), events: Vec::new(), is_confined: false }
     }
 
     /// The result in a reply; `None` if the reply is a fault.

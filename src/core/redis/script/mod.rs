@@ -10,6 +10,7 @@
 //! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
 //! | `function` | the same for a library of functions |
 //! | `compiler` | compiling, and the cache of compiled scripts |
+//! | `confinement/` | whether its source shows that it uses only declared keys |
 //! | `guard`, `cost/` | its limits; the price of each instruction and library call |
 //! | `vm/` | the interpreter, and the view into it that the prices are computed from |
 //! | `library/` | `redis`, `cjson`, `cmsgpack`, `struct`, `bit` and `math.random` |
@@ -34,8 +35,8 @@
 //! * Results may be `{double=}`, `{big_number=}`, `{verbatim_string=}`, `{map=}`, `{set=}` and,
 //!   after `redis.setresp(3)`, booleans.
 //! * An ordinary error ends the script and keeps its earlier writes, as in Redis.
-//! * A key of another partition, an unsupported command or a limit aborts the script and its
-//!   transaction, even in `pcall`. Nothing is applied.
+//! * An unsupported command or a limit aborts the script and its transaction, even in `pcall`.
+//!   Nothing is applied.
 //! * `KEYS`, `SCAN`, `DBSIZE` and `RANDOMKEY` need a primary or a single-partition database.
 //! * `PUBLISH` is sent after the commit. A script that uses its result runs again once all nodes
 //!   have counted their subscribers. The result is 0 below feature level 5, and for a channel whose
@@ -61,6 +62,7 @@
 )]
 
 mod compiler;
+pub(crate) mod confinement;
 mod convert;
 mod cost;
 pub(crate) mod function;

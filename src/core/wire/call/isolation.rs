@@ -9,12 +9,11 @@
 //! Below feature level 5 the keys must share a log, and only a `MULTI` is isolated in an ordinary
 //! bucket. A convergent bucket has no log.
 
-use super::{Answer, Call, FollowUp, Many, One, Work};
+use super::{Call, FollowUp, Many, One, Work};
 use crate::api::{Command, Consistency, Mode, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WRITE_TIMEOUT_MS;
-use crate::redis::Arguments;
 
 impl Call {
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
@@ -54,20 +53,6 @@ impl Call {
             && layout.has_level_5()
             && !self.waives_order
             && !self.is_exclusive()
-    }
-
-    /// Whether the keys that it uses without naming them may well lie in any partition: its other
-    /// keys span partitions, its script is new to the connection, or it is no script at all.
-    pub(in crate::wire) fn roams(&self, layout: &Layout) -> bool {
-        self.transaction().is_some_and(|it| {
-            let finds_keys = |statement| {
-                let arguments = Arguments::of(statement, it.bucket);
-                ["sort", "sort_ro", "move", "copy"].iter().any(|name| arguments.is(0, name))
-            };
-            it.spans(layout.partitions)
-                || matches!(&self.answer, Answer::Resp(answer) if answer.has_new_script())
-                || it.statements.iter().any(finds_keys)
-        })
     }
 
     /// Makes its reads of several keys one request.

@@ -5,7 +5,7 @@
 //! | a read of named keys | reads and writes of those keys |
 //! | a write of named keys | reads and writes of those keys; reads without keys |
 //! | a script | calls on any key of its partition, and later ones wait for it |
-//! | a script that is new, spans partitions, or follows one that did | all; later ones wait |
+//! | a script that may use undeclared keys (`scripts.rs`) | all; later ones wait |
 //! | any call in a linearizable bucket | such calls, and whatever a write would wait for |
 //! | a read without keys (scan, count, search, PUBLISH) | writes |
 //! | a write without keys (bucket change, FLUSHDB), BLPOP | all calls, and later ones wait |
@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
+use super::scripts::Fingerprint;
 use crate::api::{Command, Expiry, Op, Request};
 use crate::hash::{PartitionId, Token};
 
@@ -50,6 +51,8 @@ pub(super) struct Footprint {
     has_script: bool,
     /// The size of the ring, if it locks its partitions.
     partitions: Option<u16>,
+    /// Its scripts, while it locks everything because they are not known to be confined.
+    pub(super) unproven: Option<Fingerprint>,
 }
 
 /// What can be locked.
@@ -118,12 +121,18 @@ impl Footprint {
             tokens.sort_unstable();
             tokens.dedup();
         }
-        Self { mode, tokens, has_script, partitions: None }
+        Self { mode, tokens, has_script, partitions: None, unproven: None }
     }
 
     /// The footprint of a call that may write any key.
     pub(super) fn everything() -> Self {
-        Self { mode: Mode::Write, tokens: SmallVec::new(), has_script: false, partitions: None }
+        Self {
+            mode: Mode::Write,
+            tokens: SmallVec::new(),
+            has_script: false,
+            partitions: None,
+            unproven: None,
+        }
     }
 
     /// Makes a read of named keys take turns with the other reads of those keys.
@@ -156,7 +165,8 @@ impl Footprint {
 
     /// The locks that it needs.
     fn locks(&self) -> impl Iterator<Item = (Resource, Mode)> + '_ {
-        let wide: &[(Resource, Mode)] = match (self.tokens.is_empty(), self.mode) {
+        let is_wide = self.tokens.is_empty() || self.unproven.is_some();
+        let wide: &[(Resource, Mode)] = match (is_wide, self.mode) {
             (false, Mode::Read | Mode::SerialRead) => &[(Resource::NamedReads, Mode::Read)],
             (false, Mode::SharedWrite | Mode::Write) => &[(Resource::AllKeys, Mode::SharedWrite)],
             (true, Mode::Read | Mode::SerialRead) => &[(Resource::AllKeys, Mode::Read)],

@@ -14,6 +14,7 @@ mod admission;
 mod locks;
 mod reads;
 mod runs;
+mod scripts;
 #[cfg(test)]
 mod tests;
 
@@ -50,8 +51,8 @@ pub struct Pipeline {
     runs: BTreeMap<u64, runs::Run>,
     /// Cleared once a run with a script was aborted, usually for a key that it did not declare.
     scripts_share: bool,
-    /// Set once a script has left the partition of its declared keys.
-    scripts_roam: bool,
+    /// The scripts that are known to use only their declared keys, the newest first.
+    confined: VecDeque<scripts::Fingerprint>,
     script_limit: runs::ScriptLimit,
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
@@ -127,7 +128,7 @@ impl Pipeline {
             locks: LockTable::default(),
             runs: BTreeMap::new(),
             scripts_share: true,
-            scripts_roam: false,
+            confined: VecDeque::new(),
             script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
             read_keys: ReadKeys::default(),
@@ -205,11 +206,11 @@ impl Pipeline {
         } else if layout.is_some() && (!is_alone || call.may_read_pages()) {
             footprint.serialize_reads();
         }
-        let roams = || self.scripts_roam || layout.is_some_and(|layout| call.roams(layout));
-        // The calls before the first script have locked no partition, so it waits for all.
-        if footprint.has_script() && (self.partitions.is_none() || roams()) {
-            self.partitions = layout.map(|layout| layout.partitions);
-            return Footprint::everything();
+        if footprint.has_script() {
+            return match call.transaction().zip(layout) {
+                Some((script, layout)) => self.script_footprint(footprint, script, layout),
+                None => Footprint::everything(),
+            };
         }
         match self.partitions {
             Some(partitions) => footprint.with_partitions(partitions),
@@ -268,8 +269,9 @@ impl Pipeline {
         if number < self.first {
             return;
         }
-        self.scripts_roam |=
-            matches!(&*reply, Reply::Evaluated { result, .. } if result.has_roamed);
+        if matches!(&*reply, Reply::Evaluated { result, .. } if result.is_confined) {
+            self.on_confined(number);
+        }
         let entry = self.entry(number);
         if entry.call.sets.is_some() {
             entry.call.on_reply(slot, reply);

@@ -11,6 +11,7 @@ use super::*;
 use crate::api::{Consistency, RequestId};
 use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
 use crate::hash::Key;
+use crate::redis::{Evaluated, Value};
 use crate::time::Mono;
 use crate::wire::Connection;
 use crate::wire::testing::{ME, VALUE_BYTES_MAX};
@@ -191,6 +192,18 @@ fn newline_json_keeps_its_order_in_a_linearizable_bucket_unless_it_waives_that()
     let commands = r#"{"cmd":"DELETE","key":"a"}|{"cmd":"DELETE","key":"b"}"#;
     assert_eq!(at_level_5(true).waves(commands), [[0], [1]]);
     assert_eq!(at_level_5(true).waves(&commands.replace('}', r#","unordered":true}"#)), [[0, 1]]);
+}
+
+#[test]
+fn a_script_runs_alone_until_a_reply_shows_that_it_is_confined() {
+    for (is_confined, expected) in [(false, vec![1]), (true, vec![1, 2])] {
+        let mut driver = at_level_5(false);
+        driver.send("EVALSHA s 1 a|EVALSHA s 1 a|EVALSHA s 1 b|EVALSHA other 1 c|GET d");
+        assert_eq!(driver.running(), [0]);
+        let result = Evaluated { is_confined, ..Evaluated::of(Value::Null) };
+        driver.pipeline.on_reply(driver.in_flight.remove(0), Box::new(result.into_reply()));
+        assert_eq!(driver.running(), expected);
+    }
 }
 
 #[test]

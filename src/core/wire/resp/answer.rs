@@ -140,11 +140,6 @@ impl Answer {
         matches!(self.body, Evaluated { .. } | Value { .. } | Done | Result | Changed | Deleted)
     }
 
-    /// Whether its connection sends one of its scripts for the first time.
-    pub(in crate::wire) fn has_new_script(&self) -> bool {
-        matches!(self.body, Body::Evaluated { resumes: true })
-    }
-
     /// Makes it show the result of the evaluator.
     pub(in crate::wire) fn expect_evaluated(&mut self) {
         if !matches!(self.body, Body::Evaluated { .. } | Body::WithInfo(_)) {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use crate::limits::SCRIPT_CACHE_BYTES_MAX;
-use crate::redis::script::sha1_hex;
+use crate::redis::script::{confinement, sha1_hex};
 use crate::shard::protocol::consensus::Task;
 
 /// The memory that a script takes besides its source, in bytes.
@@ -25,6 +25,8 @@ pub(super) struct Scripts {
     known: BTreeSet<Bytes>,
     /// The digests of the hidden scripts.
     hidden: BTreeSet<Vec<u8>>,
+    /// The sources and the digests of the scripts that use only their declared keys.
+    confined: BTreeSet<Bytes>,
     pub(super) bytes: usize,
     pub(super) bytes_max: usize,
 }
@@ -32,8 +34,16 @@ pub(super) struct Scripts {
 impl Default for Scripts {
     fn default() -> Self {
         let (sources, order) = (BTreeMap::new(), VecDeque::new());
-        let (known, hidden) = (BTreeSet::new(), BTreeSet::new());
-        Self { sources, order, known, hidden, bytes: 0, bytes_max: SCRIPT_CACHE_BYTES_MAX }
+        let (known, hidden, confined) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        Self {
+            sources,
+            order,
+            known,
+            hidden,
+            confined,
+            bytes: 0,
+            bytes_max: SCRIPT_CACHE_BYTES_MAX,
+        }
     }
 }
 
@@ -41,6 +51,10 @@ impl Scripts {
     pub(super) fn get(&self, digest: &[u8]) -> Option<&Bytes> {
         let digest = digest.to_ascii_lowercase();
         self.sources.get(&digest).filter(|_| !self.hidden.contains(&digest))
+    }
+
+    pub(super) fn is_confined(&self, source_or_digest: &[u8]) -> bool {
+        self.confined.contains(source_or_digest)
     }
 
     /// Fills in an omitted source from the cache, or caches one that is there.
@@ -84,9 +98,15 @@ impl Scripts {
             let source = self.sources.remove(&oldest).expect("each digest has its source");
             self.known.remove(&source);
             self.hidden.remove(&oldest);
+            self.confined.remove(&source);
+            self.confined.remove(oldest.as_slice());
             self.bytes -= OVERHEAD_BYTES + source.len();
         }
-        self.sources.insert(digest.clone(), Bytes::copy_from_slice(source));
+        let source = Bytes::copy_from_slice(source);
+        if confinement::is_confined(&source) {
+            self.confined.extend([source.clone(), Bytes::from(digest.clone())]);
+        }
+        self.sources.insert(digest.clone(), source);
         self.order.push_back(digest);
     }
 }

@@ -56,7 +56,8 @@ pub(crate) struct TransactionOp {
     notices: Vec<Notice>,
     /// A script, which may be handed back because it needs other partitions or counts subscribers.
     script: Option<Transaction>,
-    was_handed_back: bool,
+    /// See [`Evaluated::is_confined`].
+    is_confined: bool,
     stage: Stage,
 }
 
@@ -111,6 +112,13 @@ impl Redis {
             }
         }
         Some(notices)
+    }
+
+    /// Whether each EVAL and EVALSHA of a transaction can use only the keys that it declares.
+    fn is_confined(&self, transaction: &Transaction) -> bool {
+        let all = transaction.statements.iter().map(|it| Arguments::of(it, transaction.bucket));
+        all.filter(|&it| script::has_source(it) || script::has_digest(it))
+            .all(|it| self.scripts.is_confined(it.at(1)))
     }
 }
 
@@ -199,6 +207,7 @@ impl TransactionOp {
         }
         let mut operation = Self::new(cx, origin, request, Stage::Committing(None));
         operation.notices = notices;
+        operation.is_confined = transaction.has_script && redis.is_confined(&transaction);
         let id = operation.id;
         let operation = if may_be_batch {
             operation.begin_unconditional(cx, redis, transaction)?
@@ -294,7 +303,7 @@ impl TransactionOp {
             deadline,
             notices: Vec::new(),
             script: None,
-            was_handed_back: false,
+            is_confined: false,
             stage,
         })
     }
@@ -329,14 +338,12 @@ impl TransactionOp {
             }
             (Stage::Spanning, COMMIT, Reply::Evaluated { result, .. }) => {
                 self.renew_deadline(cx);
-                let result = Evaluated { has_roamed: self.was_handed_back, ..*result };
-                self.publish(cx, redis, result)
+                self.publish(cx, redis, *result)
             }
             (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
                 let Some((script, keys)) = self.script.take().zip(spanning_keys(&reply)) else {
                     return cx.finish(self.origin, reply);
                 };
-                self.was_handed_back = true;
                 self.span(cx, script, keys);
                 Some(self)
             }
@@ -509,6 +516,7 @@ impl TransactionOp {
         redis: &mut Redis,
         mut result: Evaluated,
     ) -> Next<Self> {
+        result.is_confined = self.is_confined;
         let published = std::mem::take(&mut result.published).into_iter();
         let published = published.map(|(channel, message)| Notice::Publish { channel, message });
         let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
