@@ -72,7 +72,7 @@ fn bucket_with_retries(node: &Node, code: i32, args: &str) -> String {
     let line = format!("bucket {args} --timeout-ms 30000");
     let output = wait_for(&line, || {
         let output = run(node, &line.split(' ').collect::<Vec<_>>());
-        let causes = ["too few replicas", "needs every replica", "may or may not"];
+        let causes = ["too few replicas", "; retry", "needs every replica", "may or may not"];
         (!causes.iter().any(|cause| printed(&output).contains(cause))).then_some(output)
     });
     expect_exit(code, &output)

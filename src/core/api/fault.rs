@@ -144,7 +144,7 @@ pub enum Fault {
     },
     /// Too few replicas can be reached, are ready, or answered. Retry, lower the consistency level,
     /// or bring the named nodes back.
-    #[error("too few replicas answered ({answered} of {needed} required): {detail}")]
+    #[error("{count}{detail}", count = count_note(*answered, *needed))]
     Unavailable {
         /// Number of replicas required.
         needed: u8,
@@ -250,6 +250,14 @@ fn advice(id: RequestId, detail: &str) -> &'static str {
     } else {
         "read the key before writing it again"
     }
+}
+
+/// "0 of 1" says nothing, and also stands for refusals that have another cause than replicas.
+fn count_note(answered: u8, needed: u8) -> String {
+    if (answered, needed) == (0, 1) {
+        return String::new();
+    }
+    format!("too few replicas answered ({answered} of {needed} required): ")
 }
 
 /// A write that no second replica could lead gets no id, so there is none to ask about.

@@ -442,7 +442,8 @@ pub(super) fn error_line(fault: &Fault) -> String {
     match fault {
         Fault::OutcomeUnknown { request_id: RequestId(0), .. } => format!("UNKNOWN {fault}"),
         Fault::OutcomeUnknown { request_id, .. } => {
-            format!("UNKNOWN request id {request_id}: {fault}")
+            let line = format!("UNKNOWN request id {request_id}: {fault}");
+            line.replace(&format!(" (request id {request_id})"), "")
         }
         Fault::Overloaded { .. } => format!("OVERLOADED {fault}"),
         Fault::Unavailable { .. }

@@ -348,6 +348,14 @@ fn an_unknown_write_without_a_request_id_names_none() {
 }
 
 #[test]
+fn an_unknown_outcome_names_its_request_id_once() {
+    let (mut world, request_id) = (World::new(), RequestId(1));
+    world.node().fault = Some(Fault::OutcomeUnknown { request_id, detail: String::new() });
+    let answer = world.say(&command(&["SET", "k", "v"]));
+    assert_eq!(answer.matches(&request_id.to_string()).count(), 1, "{answer}");
+}
+
+#[test]
 fn faults_have_their_first_word() {
     let unavailable =
         Fault::Unavailable { needed: 2, answered: 1, detail: "n3\r\nis away".to_string() };
