@@ -526,8 +526,11 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
 pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
-/// How long a transaction across partitions may wait for others, in milliseconds, unless its client
-/// chose a timeout. A large one gets up to 30 seconds more.
+/// How long a transaction across partitions may wait in a line that moves, in milliseconds, unless
+/// its client chose a timeout.
+pub(crate) const SPANNING_QUEUE_MS_MAX: u64 = 120_000;
+/// How long it may wait for one other transaction, or try in vain, in milliseconds. A large one
+/// gets up to 30 seconds more.
 pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
 /// that it moves to another partition may have [`BATCH_BYTES_MAX`].

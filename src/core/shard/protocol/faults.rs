@@ -22,6 +22,14 @@ pub(crate) fn unavailable(needed: usize, answered: usize, problems: &[String]) -
     Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
 }
 
+/// Builds the fault for a request that has waited too long for a locked or reserved key.
+pub(crate) fn key_in_use() -> Fault {
+    let detail = String::from(
+        "a key is in use by unfinished transactions across partitions; nothing was applied; retry",
+    );
+    Fault::Unavailable { needed: 1, answered: 0, detail }
+}
+
 /// Builds the fault for load shedding.
 pub(crate) fn overloaded(what: &str) -> Fault {
     Fault::Overloaded { what: String::from(what), retry_after_ms: RETRY_AFTER_MS }

@@ -139,8 +139,9 @@ pub(crate) struct RequestName {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum StepReply {
     Fetched(Fetched),
-    /// A read still waits for other transactions. It keeps its place if it is sent again.
-    Queued,
+    /// A read still waits for other transactions. It keeps its place if it is sent again. The
+    /// reply names the oldest intent on its keys.
+    Queued(Option<AttemptId>),
     /// The step has succeeded, with the dots of the keys that it wrote.
     Done(Vec<(PartitionId, Dot)>),
     /// The attempt must be aborted, and another one may succeed.

@@ -8,7 +8,7 @@
 //! requests count fully against further ones of their routes, but take at most half of the window
 //! from the others once a later request has been quick. Until then the cause may be load, and only
 //! single requests try other routes. Once stuck requests time out, those that would wait behind
-//! them are refused. But if scripts succeed after the default timeout, they are waiting in line for
+//! them are refused. But if transactions outlast the default timeout, they are waiting in line for
 //! keys of other partitions. Single requests may then try their routes too.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,6 +27,8 @@ const STUCK_US_MIN: u64 = 200_000;
 const STUCK_US_MAX: u64 = 1_000_000;
 /// How long a timeout is taken as a sign of more, in milliseconds.
 const OUTAGE_MS: u64 = 2_500;
+/// A request that has not timed out after this many milliseconds is waiting in line.
+const IN_LINE_MS: u64 = 3_000;
 /// A window that has been empty for this many milliseconds starts afresh.
 const IDLE_MS: u64 = 2_000;
 
@@ -122,8 +124,16 @@ impl Lane {
     }
 
     pub(super) fn has_room_for(&self, demand: &Demand, now: Mono) -> bool {
-        let is_stuck = self.stuck_routes.contains_key(&demand.route) && now >= self.contended_until;
+        let is_stuck = self.stuck_routes.contains_key(&demand.route) && !self.is_contended(now);
         self.has_room(demand.kind, is_stuck, now)
+    }
+
+    /// Whether the stuck requests seem to wait in line for keys.
+    fn is_contended(&self, now: Mono) -> bool {
+        let waits = |it: &Started| !it.demand.is_large() && now.ms_since(it.at) > IN_LINE_MS;
+        now < self.contended_until
+            || matches!(self.class, Class::Log | Class::Script)
+                && self.stuck.values().next().is_some_and(waits)
     }
 
     pub(super) fn has_room(&self, kind: Kind, is_route_stuck: bool, now: Mono) -> bool {

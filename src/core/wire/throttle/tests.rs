@@ -292,12 +292,11 @@ fn a_stuck_write_does_not_keep_the_overdraft() {
 
 #[test]
 fn scripts_that_wait_long_for_a_hot_key_get_no_others_refused() {
-    let mut model = Model::new(100, 4_000_000);
-    for _ in 0..7 {
-        model.add(0, Class::Script, Kind::Light);
+    for wait_us in [4_000_000, 30_000_000] {
+        let mut model = Model::new(100, wait_us).with(1, 7, Class::Script, Kind::Light);
+        model.run(40_000);
+        assert!(model.throttles.values().all(|it| it.counts().refusals == 0));
     }
-    model.run(40_000);
-    assert!(model.throttles.values().all(|it| it.counts().refusals == 0));
 }
 
 // Single decisions.

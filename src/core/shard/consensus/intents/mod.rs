@@ -109,6 +109,11 @@ impl Intents {
         self.ledger.intents.iter().any(|it| Some(it.id.age) != own && it.has_lock(token))
     }
 
+    /// The attempt that has locked a key.
+    pub(super) fn lock_holder(&self, token: Token) -> Option<AttemptId> {
+        self.ledger.intents.iter().find(|it| it.has_lock(token)).map(|it| it.id)
+    }
+
     /// Whether a key is locked, or reserved by a transaction.
     pub(super) fn is_taken(&self, token: Token) -> bool {
         self.is_locked(token, None)

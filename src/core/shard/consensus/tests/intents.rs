@@ -211,7 +211,7 @@ fn the_older_transaction_wins_and_the_loser_stays_ahead_of_younger_ones() {
     loser.resolve(world, Resolution::Retry);
     assert!(is_done(&winner.commit(world)));
     winner.resolve(world, Resolution::Commit);
-    assert_eq!(run(world, &counter(), step(born(3), &counter(), read())), StepReply::Queued);
+    assert_eq!(run(world, &counter(), step(born(3), &counter(), read())), StepReply::Queued(None));
 
     let retry = Attempt::read(world, AttemptId { number: 1, ..loser.id });
     assert!(retry.prepare(world, "20"));

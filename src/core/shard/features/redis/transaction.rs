@@ -28,6 +28,7 @@ use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, sc
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
+use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::spanning_keys;
 use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
 use crate::shard::replication::convergent::block::Block;
@@ -361,10 +362,16 @@ impl TransactionOp {
         }
     }
 
-    /// Ends with a fault, unless that is a script's request for numbers of subscribers.
+    /// Ends with a fault, unless that is a script's request for numbers of subscribers, or the
+    /// script can wait in line for its keys.
     fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
         if matches!(self.stage, Stage::Spanning) {
             self.renew_deadline(cx);
+        } else if fault == key_in_use()
+            && let Some(script) = self.script.take_if(|it| !it.bucket.is_single_partition())
+        {
+            self.span(cx, script, Vec::new());
+            return Some(Box::new(self));
         }
         let Self { origin, request, deadline, notices, script, .. } = self;
         let Some((transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {

@@ -113,7 +113,7 @@ impl Operation for SpanningOp {
                 let Some(partition) = self.rounds.on_answer(by.request_index, cx.now.mono) else {
                     return Some(self);
                 };
-                let setback = self.on_reply(partition, *reply).err();
+                let setback = self.on_reply(partition, *reply, cx.now.mono).err();
                 let both = setback.into_iter().chain(self.setback.take());
                 self.setback = both.max_by_key(Setback::weight);
                 self.advance(cx)
@@ -159,7 +159,7 @@ impl SpanningOp {
         cx.start(operation.rounds.operation, operation, Self::advance);
     }
 
-    fn on_reply(&mut self, partition: PartitionId, reply: Reply) -> Result<(), Setback> {
+    fn on_reply(&mut self, partition: PartitionId, reply: Reply, now: Mono) -> Result<(), Setback> {
         match (StepReply::from_reply(reply).map_err(Setback::Failed)?, &mut self.stage) {
             (StepReply::Fetched(fetched), Stage::Reading(reading)) => {
                 self.rounds.set_permit(partition, fetched.permit);
@@ -170,12 +170,14 @@ impl SpanningOp {
                 if is_same { Ok(()) } else { Err(Setback::Conflict) }
             }
             // Two scripts that hold locks could wait for each other's keys.
-            (StepReply::Queued, Stage::Reading(reading)) if self.rounds.may_have_intents() => {
+            (StepReply::Queued(_), Stage::Reading(reading)) if self.rounds.may_have_intents() => {
                 self.guesses.extend(reading.fetches.needed_in(partition).cloned());
                 Err(Setback::Conflict)
             }
             // The next round asks again.
-            (StepReply::Queued, Stage::Reading(_)) => Ok(()),
+            (StepReply::Queued(intent), Stage::Reading(_)) => {
+                self.rounds.on_queued(partition, intent, now).map_err(Setback::Failed)
+            }
             (StepReply::Done(events), Stage::Committing(commit)) => {
                 commit.on_done(&mut self.rounds, partition, events);
                 Ok(())

@@ -3,6 +3,9 @@
 //! A *round* has at most one step for each partition, and the next begins when all are answered.
 //! The log's client answers every step by its deadline. Unless the client chose a timeout, each
 //! round gets the default one anew: waiting for a hot key is no error, but a silent partition is.
+//!
+//! Only older transactions can be ahead in a line, and the reservation of a silent one lapses. So
+//! a line moves unless an intent stays, for example because its home has no majority.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +13,12 @@ use crate::api::transaction::Arrival;
 use crate::api::{Fault, Request};
 use crate::hash::PartitionId;
 use crate::limits::{
-    INTENT_PATIENCE_MS, LARGE_SCRIPT_TIMEOUT_MS, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS,
+    INTENT_PATIENCE_MS, LARGE_SCRIPT_TIMEOUT_MS, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS,
+    WRITE_TIMEOUT_MS,
 };
 use crate::shard::calls::log_requests::{copies_for, submit_step};
 use crate::shard::calls::{Context, OperationId};
+use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
 use crate::shard::protocol::{Copies, byte, remaining_ms_floor};
 use crate::shard::view::{Demand, Quorum};
@@ -36,6 +41,8 @@ pub(super) struct Rounds {
     /// The options of the client's request.
     pub(super) request: Request,
     began: Mono,
+    /// When it last waited in line, or else when it began.
+    queued_at: Mono,
     /// The time that it may need because of its size, in milliseconds.
     work_ms: u64,
     /// The longest round so far, in milliseconds.
@@ -52,6 +59,8 @@ struct Participant {
     may_have_intent: bool,
     /// When the current attempt last sent a step there.
     contacted: Option<Mono>,
+    /// The last intent that it has waited for there, and since when.
+    obstacle: Option<(AttemptId, Mono)>,
 }
 
 impl Rounds {
@@ -61,6 +70,7 @@ impl Rounds {
             attempt: AttemptId { age, number: 0 },
             request,
             began: cx.now.mono,
+            queued_at: cx.now.mono,
             work_ms: 0,
             slowest_ms: 0,
             round_began: cx.now.mono,
@@ -99,18 +109,39 @@ impl Rounds {
     /// Fails if it is too late to go on reading. A round is never cut short, because that could
     /// leave the outcome unknown.
     pub(super) fn check_time(&self, now: Mono) -> Result<(), Fault> {
-        let limit_ms = SPANNING_TIMEOUT_MS.max(self.request.left_ms.into()) + self.allowance_ms();
         if self.left_ms(now) == 0 {
             return Err(Fault::TimedOut);
         }
-        if now.ms_since(self.began) >= limit_ms {
+        let waited_ms = now.ms_since(self.began);
+        if now.ms_since(self.queued_at) >= self.limit_ms(SPANNING_TIMEOUT_MS)
+            || waited_ms >= self.limit_ms(SPANNING_QUEUE_MS_MAX)
+        {
             let detail = format!(
-                "the transaction did not get all its keys within {limit_ms} ms; nothing was \
+                "the transaction did not get all its keys within {waited_ms} ms; nothing was \
                  applied; retry, or give hot keys one {{tag}}"
             );
             return Err(Fault::Unavailable { needed: 1, answered: 0, detail });
         }
         Ok(())
+    }
+
+    /// It still waits in line in a partition. Fails if the same intent has stopped that for long.
+    pub(super) fn on_queued(
+        &mut self,
+        partition: PartitionId,
+        intent: Option<AttemptId>,
+        now: Mono,
+    ) -> Result<(), Fault> {
+        self.queued_at = now;
+        let Some(intent) = intent else { return Ok(()) };
+        let obstacle = &mut self.participants.entry(partition).or_default().obstacle;
+        obstacle.take_if(|it| it.0 != intent);
+        let stopped_ms = now.ms_since(obstacle.get_or_insert((intent, now)).1);
+        if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) { Ok(()) } else { Err(key_in_use()) }
+    }
+
+    fn limit_ms(&self, usual_ms: u64) -> u64 {
+        usual_ms.max(self.request.left_ms.into()) + self.allowance_ms()
     }
 
     /// How long others must wait for its next step. An attempt that was too slow doubles that.

@@ -6,7 +6,7 @@ use crate::api::transaction::Statement;
 use crate::api::{Attempt, Command, Op, Outcome, Reply, Request, RequestId};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
-use crate::limits::{SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
+use crate::limits::{SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value, commands};
 use crate::shard::SpanningCounts;
@@ -109,23 +109,51 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
 }
 
 #[test]
-fn transactions_that_wait_too_long_are_refused_and_none_is_unknown() {
-    let (mut world, lines) = (cluster(16, 50_000), "INCR a | INCR b");
+fn transactions_and_scripts_in_a_slow_line_all_finish() {
+    let (mut world, lines) = (cluster(16, 100_000), "INCR a | INCR b");
     run(&mut world, lines);
-    let tickets: Vec<_> = (0..150).map(|client| world.ask(client % 5, 0, multi(lines))).collect();
-    let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
+    let kinds = [lines, "EVAL redis.call('incr','a')~redis.call('incr','b') 1 a"];
+    let tickets: Vec<_> = (0..80).map(|it| world.ask(it % 5, 0, multi(kinds[it % 2]))).collect();
+    let due = world.now.mono.plus_ms(SPANNING_QUEUE_MS_MAX);
     world.open.values_mut().for_each(|open| open.due = due);
+    pass(&mut world, SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
+    assert!(!world.open.is_empty());
     world.run_until(due);
-    let mut applied = 0;
     for ticket in tickets {
-        if let Reply::Fault(fault) = &world.replies[&ticket] {
-            assert!(fault.to_string().contains("did not get all its keys"), "{fault}");
-        } else {
-            applied += 1;
+        assert!(matches!(value(&world.replies[&ticket]), Value::Array(_)));
+    }
+    assert_eq!(run(&mut world, lines), numbers([82, 82]));
+}
+
+#[test]
+fn a_line_behind_an_intent_whose_home_is_down_is_refused() {
+    let mut world = cluster(16, 5_000);
+    let kept = world.place(&Key::plain("a")).1;
+    let lost: Vec<usize> = (0..5).filter(|node| !kept.contains(node)).collect();
+    let home = (0..100)
+        .map(|number| number.to_string())
+        .find(|key| lost.iter().all(|node| world.place(&Key::plain(key.clone())).1.contains(node)));
+    world.ask(lost[0], 0, multi(&format!("INCR {} | INCR a", home.unwrap())));
+    for _ in 0..WRITE_TIMEOUT_MS {
+        if open_intents(&world) == 0 {
+            pass(&mut world, 1);
         }
     }
-    assert!((10..150).contains(&applied), "{applied}");
-    assert_eq!(run(&mut world, lines), numbers([applied + 2; 2]));
+    for node in lost {
+        world.crash(node);
+    }
+    world.publish();
+    let script = multi("EVAL redis.call('incr','a') 1 a");
+    let tickets: Vec<_> = kept.iter().map(|&node| world.ask(node, 0, script.clone())).collect();
+    let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
+    world.open.values_mut().for_each(|open| open.due = due);
+    pass(&mut world, SPANNING_TIMEOUT_MS);
+    assert!(tickets.iter().all(|ticket| !world.replies.contains_key(ticket)));
+    world.run_until(due);
+    for ticket in tickets {
+        let Reply::Fault(fault) = &world.replies[&ticket] else { panic!("it passed the intent") };
+        assert!(fault.to_string().starts_with("a key is in use"), "{fault}");
+    }
 }
 
 #[test]

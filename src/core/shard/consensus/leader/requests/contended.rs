@@ -1,22 +1,24 @@
 //! Requests that wait for keys of a transaction across partitions. Other requests pass them.
 //!
 //! A coordinator takes a silent leader for dead. So a request that has waited for a while is sent
-//! back, and finds its place in line (`intents/reservations.rs`) when it comes again.
+//! back, and finds its place in line (`intents/reservations.rs`) when it comes again. A script is
+//! refused instead, and comes again as a transaction across partitions, which may wait much longer.
 
 use std::collections::BTreeMap;
 
 use super::{Caller, Requests, Waiter};
+use crate::api::Command;
 use crate::api::transaction::Arrival;
-use crate::api::{Command, Fault};
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::marks::sometimes;
 use crate::shard::calls::OperationId;
 use crate::shard::consensus::env::Env;
-use crate::shard::consensus::intents::{Claim, Holder};
+use crate::shard::consensus::intents::{Claim, Holder, Intents};
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::protocol::consensus::{Done, Task};
+use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply};
 use crate::time::Mono;
 
@@ -104,7 +106,7 @@ impl Requests {
         for waiter in std::mem::take(&mut self.contended.waiters) {
             if !self.must_wait(&waiter) {
                 released.push(waiter);
-            } else if let Some(result) = interim_answer(env, &waiter) {
+            } else if let Some(result) = interim_answer(env, &self.intents, &waiter) {
                 if matches!(result, Done::Refused(_)) {
                     self.leave_line(waiter.caller);
                 }
@@ -143,18 +145,19 @@ impl Requests {
 }
 
 /// What the coordinator of a request that still waits is told now, if anything.
-fn interim_answer(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Done> {
+fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Option<Done> {
     let (now, caller) = (env.now(), waiter.caller);
     let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
-    if waiter.job.task.step().is_some() {
-        let queued = || Done::Reply(Box::new(StepReply::Queued.into_reply()));
-        (is_due || caller.deadline <= now.plus_ms(POLL_MS)).then(queued)
-    } else if caller.deadline <= now.plus_ms(POLL_MS) {
-        let detail = String::from(
-            "a key is in use by unfinished transactions across partitions; nothing was applied; \
-             retry",
-        );
-        Some(Done::Refused(Fault::Unavailable { needed: 1, answered: 0, detail }))
+    let (task, is_late) = (&waiter.job.task, caller.deadline <= now.plus_ms(POLL_MS));
+    let may_span = matches!(task.command(), Some(Command::Transaction(it))
+        if it.has_script && !it.bucket.is_single_partition());
+    if task.step().is_some() {
+        (is_due || is_late).then(|| {
+            let intent = tokens(task).filter_map(|token| intents.lock_holder(token)).min();
+            Done::Reply(Box::new(StepReply::Queued(intent).into_reply()))
+        })
+    } else if is_late || is_due && may_span {
+        Some(Done::Refused(key_in_use()))
     } else {
         let has_time = caller.deadline > now.plus_ms(return_ms(env) - WAIT_MS);
         (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))
