@@ -113,7 +113,7 @@ impl Default for Config {
             sync_bytes_per_s: limits::SYNC_BYTES_PER_S_DEFAULT,
             connections_max: limits::CONNECTIONS_MAX_DEFAULT,
             connections_per_address_max: None,
-            first_request_ms: limits::FIRST_REQUEST_MS_DEFAULT,
+            first_request_ms: 0,
             auth_ms: limits::AUTH_MS_DEFAULT,
             request_ms: limits::REQUEST_MS_DEFAULT,
             unread_ms: limits::UNREAD_MS_DEFAULT,

@@ -307,8 +307,9 @@ pub const CLIENT_BYTES_MIN: usize = 16 * 1024 * 1024;
 pub const PRESSURE_STALL_MS: u64 = 1_000;
 /// Size of one socket read under memory pressure, in bytes.
 pub const PRESSURE_READ_BYTES: usize = 4 * 1024;
-/// Default timeout for a connection's first request, in milliseconds. 0 means none.
-pub const FIRST_REQUEST_MS_DEFAULT: u64 = 0;
+/// A usual value for `first_request_ms`, in milliseconds. Unless that is set, a connection may
+/// stay unused for ever.
+pub const FIRST_REQUEST_MS_DEFAULT: u64 = 60_000;
 /// Default authentication timeout, in milliseconds.
 pub const AUTH_MS_DEFAULT: u64 = 10_000;
 /// Default timeout from a request's first byte to its last, in milliseconds. It also applies

@@ -97,6 +97,10 @@ class Sentinel(Discovery):
         cluster, (port, *_) = self.dev(3)
         plain, expert = self.open(port), self.open(port)
         expert.call("KV.CONSISTENCY", "LEVEL", "quorum")
+        weak = [self.open(port), self.open(port)]
+        for number, policy in enumerate([["--level", "one"], ["--convergent"]]):
+            cli("bucket", "create", f"weak{number}", *policy, "--addr", f"127.0.0.1:{port}")
+            weak[number].call("KV.BUCKET", f"weak{number}")
         cluster.partition(1, [2, 3])
         members = lambda: cluster.client(1).status()["members"]
         wait_for("the cut", lambda: sum(not it["reachable"] for it in members()) == 2)
@@ -110,22 +114,26 @@ class Sentinel(Discovery):
             self.assertRaisesRegex(ErrorReply, "^UNAVAILABLE", line.call, "INCR", "n")
         self.assertRaises(ConnectionError, plain.receive)
         self.assertEqual(expert.call("PING"), "PONG")
+        for line in weak:
+            self.assertRaisesRegex(ErrorReply, "^UNAVAILABLE", line.call, "FUNCTION", "LIST")
+            self.assertEqual(line.call("PING"), "PONG")
+        self.assertEqual(weak[0].call("SET", "k", "v"), "OK")
 
     def test_subscribers_leave_a_node_that_is_cut_off(self):
         cluster, names = self.dev(3)
         agreed_master(names)
         subscriber = self.open(cluster.node(1).port).subscribe("SUBSCRIBE", "orders")
+        weak = self.open(cluster.node(1).port)
+        weak.pipeline([["KV.CONSISTENCY", "LEVEL", "one"], ["SUBSCRIBE", "orders"]])
         cluster.partition(1, [2, 3])
         self.assertRaises(ConnectionError, subscriber.receive)
+        self.assertEqual(weak.call("PING")[0], "pong")
 
-    def test_only_a_client_that_expects_a_sentinel_is_told_of_one(self):
-        _, [port] = self.dev(1)
-        for first, mode in [
-            ("PING", "sentinel"),
-            ("CLIENT SETNAME web", "standalone"),
-            ("CONFIG GET databases", "standalone"),
-        ]:
-            handshake = [first.split(), ["SENTINEL", "MASTERS"], ["INFO", "server"]]
+    def test_only_the_sentinel_port_says_that_it_is_one(self):
+        [node], [sentinel] = self.with_ports(1, "--sentinel-port")
+        # StackExchange.Redis begins so with any server, if CLIENT and CONFIG are disabled.
+        handshake = [["SENTINEL", "MASTERS"], ["INFO", "server"]]
+        for port, mode in [(node.port, "standalone"), (sentinel, "sentinel")]:
             self.assertIn(f"redis_mode:{mode}", self.open(port).pipeline(handshake)[-1])
 
     def test_applications_and_sentinels_have_their_own_channels(self):

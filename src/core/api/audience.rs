@@ -14,20 +14,10 @@ pub enum Port {
 pub(crate) struct Audience {
     /// `None` in a shell that neither holds commands nor dismisses clients.
     pub(crate) port: Option<Port>,
-    pub(crate) vocabulary: Vocabulary,
+    /// Whether it has sent a command that a Sentinel lacks.
+    pub(crate) uses_server: bool,
     pub(crate) has_sent_sentinel: bool,
     pub(crate) dismissal: Option<Dismissal>,
-}
-
-/// The smallest of these sets that has all commands of a connection so far.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Vocabulary {
-    /// What every library may send to a Sentinel.
-    #[default]
-    Discovery,
-    /// All that a Sentinel accepts.
-    Sentinel,
-    Everything,
 }
 
 /// How a connection is closed, so that its client looks for another node.
@@ -41,19 +31,15 @@ pub(crate) enum Dismissal {
 impl Audience {
     /// Whether the client uses the node only as a Sentinel.
     pub(crate) fn is_sentinel(self) -> bool {
-        self.port == Some(Port::Sentinel)
-            || self.has_sent_sentinel && self.vocabulary <= Vocabulary::Sentinel
+        self.port == Some(Port::Sentinel) || self.has_sent_sentinel && !self.uses_server
     }
 
     /// The mode in INFO and HELLO. The .NET client sends SENTINEL to every server, and then goes by
-    /// this mode. Only to a server that it takes for no Sentinel does it first send CLIENT or
-    /// CONFIG.
+    /// this mode, so only the port can decide it.
     pub(crate) fn mode(self) -> &'static str {
-        let only_discovers = self.has_sent_sentinel && self.vocabulary == Vocabulary::Discovery;
         match self.port {
             Some(Port::RedisCluster) => "cluster",
             Some(Port::Sentinel) => "sentinel",
-            Some(Port::Client) if only_discovers => "sentinel",
             Some(Port::Client) | None => "standalone",
         }
     }

@@ -175,6 +175,16 @@ mod tests {
     }
 
     #[test]
+    fn the_released_default_still_closes_an_unused_connection_after_a_minute() {
+        let first_request_ms = peerage_core::limits::FIRST_REQUEST_MS_DEFAULT;
+        let timeouts = Timeouts::of(&Config { first_request_ms, ..Config::default() });
+        let (unused, mut state) =
+            (Activity { calls: 0, received_bytes: 0, ..QUIET }, TimeoutState::new(Mono(0)));
+        assert!(state.check_timeouts(Mono(0).plus_ms(59_000), unused, timeouts).is_none());
+        assert!(state.check_timeouts(Mono(0).plus_ms(61_000), unused, timeouts).is_some());
+    }
+
+    #[test]
     fn an_idle_connection_stays_open() {
         assert_eq!(overdue_at(|_| QUIET), None);
         let (defaults, day) = (Timeouts::of(&Config::default()), Mono(0).plus_ms(86_400_000));

@@ -21,6 +21,10 @@ pub(crate) const KEY: Bytes = Bytes::from_static(b"libraries");
 /// The subcommand by which a shard reads the stored value, unless that still has the given version.
 /// The command table lacks it, so no client can send it.
 pub(crate) const FETCH: &[u8] = b"(fetch)";
+/// Stands for the FLUSH of a client that may only read. It succeeds if there is nothing to delete,
+/// as it does in the releases without functions.
+pub(crate) const FLUSH_NOTHING: &[u8] = b"(flush)";
+const MAY_NOT_FLUSH: &str = "NOPERM deleting functions needs the write role; nothing was applied";
 
 /// Whether a FUNCTION command may add libraries.
 pub(crate) fn adds(arguments: Arguments<'_>) -> bool {
@@ -58,6 +62,8 @@ pub(super) fn run(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Resu
         b"dump" => {
             return Ok(Value::Bulk(dump::of_libraries(libraries.iter().map(Library::source))));
         }
+        FLUSH_NOTHING if stored.is_empty() => return Ok(Value::ok()),
+        FLUSH_NOTHING => return Err(Refusal::Text(MAY_NOT_FLUSH.to_owned())),
         b"list" => return list(keyspace, arguments, &libraries),
         _ => return Ok(statistics(&libraries)),
     };

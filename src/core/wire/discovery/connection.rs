@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::SentinelNews;
+use super::{SentinelNews, master};
 use crate::api::Port;
 use crate::api::audience::Dismissal;
 use crate::cluster::View;
@@ -36,6 +36,9 @@ impl Connection {
     /// Returns the events to which it has subscribed. It may be dismissed afterwards.
     pub fn on_sentinel_news(&mut self, news: &SentinelNews) -> Vec<Delivery> {
         let Codec::Resp(decoder) = &self.codec else { return Vec::new() };
+        let moves = news.cut_off_in.as_deref().is_some_and(|layout| {
+            self.session.audience.is_sentinel() || master::should_move(&self.session, layout)
+        });
         let (audience, mut deliveries) = (&mut self.session.audience, Vec::new());
         for (channel, message) in &news.events {
             for topic in decoder.topics() {
@@ -54,7 +57,7 @@ impl Connection {
                 }
             }
         }
-        if news.dismisses_subscribers && decoder.topics().next().is_some() {
+        if moves && decoder.topics().next().is_some() {
             audience.dismissal.get_or_insert(Dismissal::AfterReplies);
         }
         deliveries

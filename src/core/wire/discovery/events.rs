@@ -5,11 +5,13 @@
 //! any of the others. It subscribes only after it has asked, so a last event comes a little later.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::{Discovery, master};
 use crate::causality::NodeId;
+use crate::cluster::Layout;
 use crate::redis::sentinel::{DOWN, RECONFIGURED, REPLICA, SWITCH_MASTER, UP};
 use crate::time::Mono;
 use crate::wire::Facts;
@@ -38,8 +40,8 @@ pub struct SentinelNews {
     pub(super) events: Vec<(&'static str, Bytes)>,
     /// See [`super::Advertisement::was_asked`].
     pub(super) was_asked: bool,
-    /// The node has been cut off. Subscribers send nothing, and so would not find that out.
-    pub(super) dismisses_subscribers: bool,
+    /// Set when the node has been cut off. Subscribers send nothing, so they would not notice.
+    pub(super) cut_off_in: Option<Arc<Layout>>,
 }
 
 impl SentinelWatch {
@@ -57,8 +59,10 @@ impl SentinelWatch {
         let is_lasting = self.connected_at.take_if(|at| now.ms_since(*at) > SETTLE_MS).is_some();
         let discovery = Discovery::of(facts.gauges);
         news.was_asked = discovery.own.was_asked;
-        news.dismisses_subscribers = is_lasting && discovery.has_sentinel_clients();
-        (news.dismisses_subscribers || !news.events.is_empty()).then_some(news)
+        if is_lasting && discovery.has_sentinel_clients() {
+            news.cut_off_in.clone_from(&facts.view.layout);
+        }
+        (news.cut_off_in.is_some() || !news.events.is_empty()).then_some(news)
     }
 
     fn review_master(&mut self, facts: &Facts<'_>, news: &mut SentinelNews) {

@@ -5,7 +5,7 @@
 //! agree. Any node serves any request, so a stale choice loses nothing.
 
 use super::Discovery;
-use crate::api::Mode;
+use crate::api::{Consistency, Mode, Session};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
 use crate::hash::{BucketId, Token};
@@ -46,6 +46,17 @@ pub(in crate::wire) fn is_cut_off(view: &View) -> bool {
     };
     layout.mode() == Mode::PrimarySecondary
         || !reaches_majority(view, layout.roles.keys().filter(counts))
+}
+
+/// Whether a client loses nothing if a node that is cut off closes its connection. It would lose a
+/// level or a session that it has chosen, or a bucket that works without a majority.
+pub(in crate::wire) fn should_move(session: &Session, layout: &Layout) -> bool {
+    let policy = layout.buckets.policy_in_effect(session.bucket);
+    session.level.is_none()
+        && session.witnessed.is_none()
+        && !layout.is_convergent(session.bucket)
+        && !matches!(policy.consistency(), Consistency::One | Consistency::Local)
+        && policy.numbers() == [None, None]
 }
 
 /// The name by which clients ask for the master.

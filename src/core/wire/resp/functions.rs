@@ -3,7 +3,8 @@
 use super::admin::describe;
 use super::answer::Body;
 use super::plan::Planner;
-use crate::api::transaction::{Impact, Transaction};
+use super::pubsub::broadcast::check_flush_mode;
+use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::{self, Fault, Op, Request, Role, Session, functions_bucket};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, functions, script};
@@ -16,9 +17,16 @@ impl Planner {
         arguments: Arguments<'_>,
         session: &Session,
     ) -> Result<Call, Refusal> {
+        let mut stand_in = None;
         let impact = match describe::subcommand(command, arguments)? {
             "help" => return Ok(self.immediate(Body::Help(command))),
             "kill" => return Err(Refusal::Text(script::NOT_BUSY.to_owned())),
+            "flush" if session.access.require(Role::Write).is_err() => {
+                check_flush_mode(arguments, 2)?;
+                let words = [arguments.at(0), functions::FLUSH_NOTHING];
+                stand_in = Some(Statement::new(words.into_iter()));
+                Impact::Reads
+            }
             _ if functions::adds(arguments) => Impact::Adds,
             _ if functions::writes(arguments) => Impact::Removes,
             _ => Impact::Reads,
@@ -27,6 +35,8 @@ impl Planner {
             session.access.require(Role::Write).map_err(Fault::from)?;
         }
         let arguments = Arguments { bucket: session.placed(functions_bucket()), ..arguments };
+        let arguments =
+            stand_in.as_ref().map_or(arguments, |it| Arguments::of(it, arguments.bucket));
         // Like a script without keys, it keeps its place among all commands of the connection.
         let single = self.transaction_of(command, arguments)?;
         let transaction = Transaction { impact, keys: Vec::new(), has_script: true, ..single };

@@ -8,13 +8,13 @@
 use bytes::Bytes;
 
 use super::{cluster, describe};
-use crate::api::audience::{Audience, Dismissal, Vocabulary};
+use crate::api::audience::{Audience, Dismissal};
 use crate::api::{Port, Session};
 use crate::causality::NodeId;
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, Value, error};
 use crate::wire::call::Call;
-use crate::wire::discovery::master::{address, choose, is_cut_off, name};
+use crate::wire::discovery::master::{address, choose, is_cut_off, name, should_move};
 use crate::wire::resp::answer::Body;
 use crate::wire::resp::plan::Planner;
 use crate::wire::status::replication::Roles;
@@ -90,30 +90,26 @@ pub(in crate::wire::resp) fn on_command(
     command: &Command,
     audience: &mut Audience,
 ) -> Result<(), Refusal> {
-    if audience.vocabulary == Vocabulary::Everything {
+    if audience.uses_server {
         return Ok(());
     }
-    let vocabulary = match command.name {
+    audience.uses_server = match command.name {
         "auth" | "hello" | "info" | "ping" | "role" | "sentinel" | "subscribe" | "psubscribe"
-        | "unsubscribe" | "punsubscribe" => Vocabulary::Discovery,
-        "client" | "command" | "quit" | "reset" => Vocabulary::Sentinel,
+        | "unsubscribe" | "punsubscribe" | "client" | "command" | "quit" | "reset" => false,
         name if audience.port == Some(Port::Sentinel) => {
             let why = "this is the Sentinel port; nothing was applied; use the client port";
             return Err(error(&format!("unknown command '{name}': {why}")));
         }
-        _ => Vocabulary::Everything,
+        _ => true,
     };
-    audience.vocabulary = audience.vocabulary.max(vocabulary);
     Ok(())
 }
 
-/// Dismisses a client whose command has failed because the node is cut off. One that has chosen a
-/// level or begun a session knows Peerage, and would lose those with its connection.
+/// Dismisses a client whose command has failed because the node is cut off.
 #[cold]
 pub(in crate::wire::resp) fn on_error(line: &[u8], session: &mut Session, facts: &Facts<'_>) {
     if (line.starts_with(b"UNAVAILABLE ") || line.starts_with(b"UNKNOWN "))
-        && session.level.is_none()
-        && session.witnessed.is_none()
+        && facts.view.layout.as_deref().is_none_or(|layout| should_move(session, layout))
         && is_cut_off(facts.view)
         && Discovery::of(facts.gauges).has_sentinel_clients()
     {
