@@ -131,7 +131,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/peerage}
             - {name: credentials, mountPath: /etc/peerage, readOnly: true}
+            # `redis-cli --rdb` makes a temporary copy of the data.
+            - {name: temporary, mountPath: /tmp}
       volumes:
+        - {name: temporary, emptyDir: {}}
         - name: credentials
           # 288 is 0440.
           secret: {secretName: peerage, defaultMode: 288}

@@ -10,7 +10,9 @@ use peerage_client as client;
 use peerage_client::{Answer, Call, ChangesExt, ClientExt, Error, Kind, Reason, Refused};
 use peerage_core::api;
 use peerage_core::config::Config;
+use tokio::io::DuplexStream;
 use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
 
 use super::failure::Failure;
 use super::output::Format;
@@ -237,6 +239,16 @@ impl Client {
             None => client,
         };
         Ok(Self { runtime: serve::runtime()?, library: client, session_file: None })
+    }
+
+    /// A client of the node in which it runs.
+    pub(crate) fn in_process(
+        node: mpsc::Sender<DuplexStream>,
+        timeout_ms: u32,
+    ) -> Result<Self, Failure> {
+        let mut client = Self::new(&[String::from("this node")], Some(timeout_ms))?;
+        client.library.connect_in_process(node);
+        Ok(client)
     }
 
     /// Another client with the same settings, starting at the node with index `place` (modulo the

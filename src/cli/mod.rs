@@ -114,7 +114,7 @@ enum Command {
     Search(search::Search),
     /// Import keys and values from JSON, CSV, Redis or a Python KV Database
     Import(import::Import),
-    /// Export keys and values as JSON lines
+    /// Export keys and values as JSON lines, CSV or an RDB file of Redis
     Export(data::export::Export),
     /// Create, verify and restore backups of a whole cluster
     Backup(backup::BackupCommand),

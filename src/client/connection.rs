@@ -7,8 +7,11 @@ use std::io;
 use std::time::Duration;
 
 use peerage_core::limits;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
+use tokio::io::{
+    AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, ReadHalf, WriteHalf,
+};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::answer::Answer;
@@ -52,13 +55,28 @@ impl Connection {
             }
             None => Box::new(stream),
         };
-        let (reader, writer) = tokio::io::split(stream);
-        let reader = BufReader::with_capacity(READ_BYTES, reader);
-        let mut connection = Self { node: node.to_owned(), reader, writer };
+        let mut connection = Self::over(node, stream);
         if let Some(token) = token {
             connection.authenticate(token).await?;
         }
         Ok(connection)
+    }
+
+    /// Connects to a node in this process, by sending it one end of a stream.
+    pub(super) async fn in_process(
+        node: &str,
+        streams: &mpsc::Sender<DuplexStream>,
+    ) -> Result<Self, Reason> {
+        let (own, other) = tokio::io::duplex(READ_BYTES);
+        // The node will never listen again, and a code makes the failure final.
+        let ended = |why| Reason { code: Some("aborted".into()), ..Reason::silent(node, &why) };
+        streams.send(other).await.map_err(ended)?;
+        Ok(Self::over(node, Box::new(own)))
+    }
+
+    fn over(node: &str, stream: Box<dyn Io>) -> Self {
+        let (reader, writer) = tokio::io::split(stream);
+        Self { node: node.to_owned(), reader: BufReader::with_capacity(READ_BYTES, reader), writer }
     }
 
     async fn authenticate(&mut self, token: &str) -> Result<(), Reason> {

@@ -70,6 +70,8 @@ pub use peerage_core::api::collection::Kind as ValueType;
 pub use peerage_core::api::{Consistency, Known, Level, RequestId};
 use peerage_core::causality::SessionToken;
 use peerage_core::limits;
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
 
 pub use answer::Answer;
 pub use call::{Call, Item, Kind};
@@ -98,6 +100,8 @@ pub struct Client {
     /// The authentication token, sent first on every connection.
     token: Option<String>,
     tls: Option<Tls>,
+    /// Takes the place of the network, for a client inside a node.
+    streams: Option<mpsc::Sender<DuplexStream>>,
     /// The bucket, if it is not `default`.
     bucket: Option<String>,
     /// The session token, if sessions are enabled.
@@ -126,7 +130,8 @@ impl Client {
         let nodes: Vec<String> = nodes.into_iter().map(Into::into).collect();
         assert!(!nodes.is_empty(), "a client has at least one address");
         let (timeout, token, bucket, session) = (None, None, None, None);
-        Self { nodes, first: 0, timeout, token, tls: None, bucket, session, connection: None }
+        let (tls, streams, connection) = (None, None, None);
+        Self { nodes, first: 0, timeout, token, tls, streams, bucket, session, connection }
     }
 
     /// Uses this bucket, which must exist.
@@ -314,7 +319,7 @@ impl Client {
         let open = self.connection.take().filter(|connection| connection.node() == node);
         let mut connection = match open {
             Some(connection) => connection,
-            None => match Connection::open(&node, self.tls.as_ref(), self.token.as_deref()).await {
+            None => match self.open(&node).await {
                 Ok(connection) => connection,
                 Err(reason) if reason.is_of_this_node() => return Attempt::Elsewhere(reason),
                 Err(reason) => return Attempt::Over(Error::Refused(Refused::from(reason))),
@@ -345,6 +350,13 @@ impl Client {
         }
     }
 
+    async fn open(&self, node: &str) -> Result<Connection, Reason> {
+        match &self.streams {
+            Some(streams) => Connection::in_process(node, streams).await,
+            None => Connection::open(node, self.tls.as_ref(), self.token.as_deref()).await,
+        }
+    }
+
     /// The open connection, or a new one to the next reachable node.
     async fn connect(&mut self) -> Result<Connection, Refused> {
         if let Some(connection) = self.connection.take() {
@@ -353,7 +365,7 @@ impl Client {
         let mut reasons = Vec::new();
         for _ in 0..self.nodes.len() {
             let node = &self.nodes[self.first];
-            match Connection::open(node, self.tls.as_ref(), self.token.as_deref()).await {
+            match self.open(node).await {
                 Ok(connection) => return Ok(connection),
                 // Retrying a wrong token would only lock out other clients at this address.
                 Err(reason) if !reason.is_of_this_node() => return Err(Refused::from(reason)),
@@ -368,6 +380,11 @@ impl Client {
 #[easy_ext::ext(ClientExt)]
 #[doc(hidden)]
 pub impl Client {
+    /// Sends each new connection to a node in this process.
+    fn connect_in_process(&mut self, streams: mpsc::Sender<DuplexStream>) {
+        self.streams = Some(streams);
+    }
+
     /// Merges the session tokens of concurrent requests or clients into this client's session.
     fn join_sessions(&mut self, seen: impl Iterator<Item = String>) {
         let Some(own) = &self.session else { return };
@@ -391,6 +408,7 @@ impl Clone for Client {
             timeout: self.timeout,
             token: self.token.clone(),
             tls: self.tls.clone(),
+            streams: self.streams.clone(),
             bucket: self.bucket.clone(),
             session: self.session.clone(),
             connection: None,

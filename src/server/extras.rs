@@ -6,7 +6,7 @@ use peerage_core::cluster;
 use peerage_core::redis::notifications::EventFlags;
 use peerage_core::wire::SlowLogSettings;
 
-use super::TlsOptions;
+use super::{RdbWriter, TlsOptions};
 
 /// How long an empty node with seeds listens for members of an existing cluster before it
 /// bootstraps a new one, in milliseconds. Members redial a lost address well within this time.
@@ -35,6 +35,8 @@ pub struct Extras {
     pub http_port: Option<u16>,
     /// The host names that HTTP requests may use besides the advertised one.
     pub http_hosts: Vec<String>,
+    /// What answers `redis-cli --rdb`; `None` = it is refused.
+    pub rdb_writer: Option<RdbWriter>,
     pub tls: TlsOptions,
     pub slow_log: SlowLogSettings,
     pub keyspace_events: EventFlags,
@@ -57,6 +59,7 @@ impl Default for Extras {
             model_dir: None,
             http_port: None,
             http_hosts: Vec::new(),
+            rdb_writer: None,
             tls: TlsOptions::default(),
             slow_log: SlowLogSettings::default(),
             keyspace_events: EventFlags::default(),

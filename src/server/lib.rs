@@ -38,6 +38,7 @@ pub use node::{
 pub use peer::LinkControlExt;
 pub use peerage_core::redis::notifications::EventFlags;
 
+pub use client::rdb::RdbWriter;
 pub use data_dir::identity::IdentityError;
 pub use data_dir::{DirectoryError, may_belong_to};
 pub use extras::Extras;

@@ -33,6 +33,7 @@ use tokio::sync::watch;
 
 use super::client::admission::{Admission, Bounds};
 use super::client::per_address::Failures;
+use super::client::rdb::RdbTransfers;
 use super::data_dir::files::Files;
 use super::data_dir::{Directory, DirectoryError};
 use super::exposure::{Exposure, advertised_host, is_host_name};
@@ -375,6 +376,7 @@ pub impl Node {
             cluster.set_seed_addresses(name, Vec::new());
         }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
+        shared.rdb.writer.get_or_init(|| extras.rdb_writer);
         shared.stats.gauges.configure(extras.slow_log, extras.keyspace_events);
         if extras.cluster.mode == Some(Mode::PrimarySecondary) {
             shared.stats.gauges.set_replication(Some(Replication::default()));
@@ -783,6 +785,7 @@ fn share(
         index: IndexQueue::new(memory.budget),
         memory,
         control: Mailbox::default(),
+        rdb: RdbTransfers::default(),
         readers: Readers::default(),
         peers: Peers::default(),
     }

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::client::admission::Admission;
 use super::client::per_address::Failures;
+use super::client::rdb::RdbTransfers;
 use super::data_dir::files::Files;
 use super::data_dir::identity::Identity;
 use super::exposure::Exposure;
@@ -81,6 +82,7 @@ pub(crate) struct Shared {
     pub(crate) memory: Memory,
     pub(crate) overdrafts: Mutex<Overdrafts>,
     pub(crate) control: Mailbox<ControlMail>,
+    pub(crate) rdb: RdbTransfers,
     pub(crate) readers: Readers,
     pub(crate) index: IndexQueue,
     pub(crate) peers: Peers,

@@ -198,10 +198,12 @@ const NOT_COMPARED: &[&str] = &[
     "quit",
     "readonly",
     "readwrite",
+    "replconf",
     "reset",
     "role",
     "sentinel",
     "slowlog",
+    "sync",
     "time",
     "wait",
 ];

@@ -49,6 +49,8 @@ pub(super) struct Copier<'a, W> {
     pub(super) progress: &'a Progress,
     /// The damaged collections that were left out, by bucket and key.
     pub(super) damaged: BTreeSet<(String, Vec<u8>)>,
+    /// The keys that lack siblings, because one of their values is a large collection.
+    pub(super) without_siblings: BTreeSet<(String, Vec<u8>)>,
 }
 
 /// What the encoded records of a piece are.
@@ -275,6 +277,12 @@ impl<W: Write> Copier<'_, W> {
             self.client,
             &self.level.apply(scan).text("bucket", bucket),
         )?)?;
+        for (&index, &large) in &page.large {
+            let Stored { key, siblings, .. } = &page.records[index];
+            if large == Large::Sibling || !siblings.is_empty() {
+                self.without_siblings.insert((bucket.into(), key.clone()));
+            }
+        }
         if page.is_full { Ok(page) } else { Err(plan::too_old()) }
     }
 

@@ -10,10 +10,12 @@ mod cut;
 mod file;
 #[cfg(test)]
 mod fuzz;
+mod job;
 mod keys;
 pub(super) mod level;
 mod output;
 mod plan;
+pub(super) mod rdb;
 mod restore;
 pub(super) mod retry;
 mod snapshots;

@@ -1,4 +1,5 @@
-//! `export`: dumps all keys, or those that match a filter, as JSON lines or CSV.
+//! `export`: dumps all keys, or those that match a filter, as JSON lines or CSV. The RDB file
+//! is made from a backup, in `backup/rdb/`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +16,7 @@ use peerage_core::limits;
 use super::json_lines::{PART_VALUE, Record, Values};
 use super::pages::{self, Filter, FullPage, Large, Stored, Version};
 use super::parts::{self, Part};
-use crate::cli::backup::level;
+use crate::cli::backup::{level, rdb};
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::import::TYPE_COLUMN;
@@ -34,13 +35,18 @@ Examples:
   peerage export all.jsonl --prefix user:
   peerage export --json-values packages.jsonl   write values as JSON instead of as strings
   peerage export all.csv -o csv
+  peerage export dump.rdb --rdb                 a file that Redis and Valkey load
   peerage export - --addr 127.0.0.1:6380 | sort > sorted.jsonl
 
 With -o csv or -o excel, stdout or a FILE named *.csv gets a table. Otherwise -o is the format of a
 summary. With --json-values every value must be JSON; use it for data stored by
 `import --json-values`. Other values are reported and skipped, and the exit code is 1.
 Each key is read at its own moment, so an element that moves between keys may be missing or doubled.
-An export holds one bucket, and no TTLs or siblings; `peerage backup` keeps everything.")]
+An export holds one bucket, and no TTLs or siblings; `peerage backup` keeps everything.
+
+With --rdb the file holds databases 0 to 15 with their TTLs, and the functions. It is read like a
+backup, at quorum by default. --bucket takes one bucket; one that is no database becomes database 0.
+A key with siblings gets the value that a read shows, and is named in a warning.")]
 #[command(mut_arg("level", |it| {
     it.help("Read consistency level [default: the bucket's level, or each with sites]")
 }))]
@@ -51,6 +57,12 @@ pub(crate) struct Export {
     /// Write values as raw JSON instead of as strings
     #[arg(long)]
     json_values: bool,
+    /// Write an RDB file for Redis 7.0 or later, or Valkey
+    #[arg(long, conflicts_with_all = ["json_values", "prefix", "pattern"])]
+    rdb: bool,
+    /// With --rdb, copy each key as it is when it is reached, which takes no memory on the nodes
+    #[arg(long, requires = "rdb")]
+    no_snapshot: bool,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
@@ -66,7 +78,9 @@ const FAILURES_SHOWN: u64 = 20;
 
 impl Export {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        if self.table().is_some() && self.json_values {
+        if self.rdb {
+            return rdb::export(Path::new(&self.file), &self.client, &self.level, self.no_snapshot);
+        } else if self.table().is_some() && self.json_values {
             return Err(Failure::Usage(String::from("--json-values does not apply to CSV")));
         } else if self.file == "-" && self.client.output.is_some() && self.table().is_none() {
             return Err(Failure::Usage(String::from(
@@ -84,8 +98,10 @@ impl Export {
             self.write_file(Path::new(&self.file), &progress)?
         };
         eprintln!("export: {}", progress.finish());
-        if self.table().is_none() && (self.has_csv_name() || self.csv_format().is_some()) {
+        if self.table().is_none() && (self.has_extension("csv") || self.csv_format().is_some()) {
             eprintln!("export: the file holds JSON Lines; for CSV, name it *.csv and add -o csv");
+        } else if self.has_extension("rdb") {
+            eprintln!("export: the file holds JSON Lines; for an RDB file, add --rdb");
         }
         if let Some(format) = self.client.output.filter(|_| self.file != "-") {
             let mut printer = Printer::new(format, &["exported", "left_out"], io::stdout().lock());
@@ -109,13 +125,13 @@ impl Export {
         self.client.output.filter(|format| [Format::Csv, Format::Excel].contains(format))
     }
 
-    fn has_csv_name(&self) -> bool {
-        Path::new(&self.file).extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
+    fn has_extension(&self, name: &str) -> bool {
+        Path::new(&self.file).extension().is_some_and(|it| it.eq_ignore_ascii_case(name))
     }
 
     /// The format of the keys if they are written as a table.
     fn table(&self) -> Option<Format> {
-        self.csv_format().filter(|_| self.file == "-" || self.has_csv_name())
+        self.csv_format().filter(|_| self.file == "-" || self.has_extension("csv"))
     }
 
     /// Writes to a temporary file and renames it when complete, so that an aborted export leaves

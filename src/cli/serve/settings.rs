@@ -203,6 +203,7 @@ impl Settings {
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
         self.http.apply(&mut extras);
+        extras.rdb_writer = Some(crate::cli::backup::rdb::write_in_node);
         self.slow_log.apply(&mut extras);
         self.notifications.apply(&mut extras);
         extras.tls = self.tls.over(extras.tls);

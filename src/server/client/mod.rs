@@ -14,6 +14,7 @@ pub(super) mod large_writes;
 mod output;
 pub(super) mod per_address;
 pub(super) mod pushes;
+pub(super) mod rdb;
 pub(super) mod reaper;
 pub(super) mod reject;
 pub(super) mod slab;

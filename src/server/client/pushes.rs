@@ -14,8 +14,8 @@ use peerage_core::turn::Worker;
 use peerage_core::wire::{ClientAddress, Connection, ModeEvent, Stale};
 use tokio::time::{Duration, sleep};
 
-use super::Client;
 use super::socket::ClientSocket;
+use super::{Client, rdb};
 use crate::panic;
 use crate::threads::shard::{Mail, Shell};
 
@@ -39,6 +39,7 @@ pub(crate) enum Push {
     Stale(ClientAddress, Stale),
     RedirectBroken(u64),
     Monitor,
+    Rdb,
 }
 
 impl Shell {
@@ -53,6 +54,7 @@ impl Shell {
                 ModeEvent::Track(interest) => self.track(from.slot, interest),
                 ModeEvent::Redirect(to, stale) => self.post_push(to, Push::Stale(from, stale)),
                 ModeEvent::Monitor => self.post_push(from, Push::Monitor),
+                ModeEvent::SendRdb => self.post_push(from, Push::Rdb),
             }
         }
     }
@@ -117,6 +119,9 @@ impl Shell {
                 panic::spawn(&self.shared, "a monitor", feed_monitor(Rc::clone(self), to));
             }
             Push::Monitor => {}
+            Push::Rdb => {
+                panic::spawn(&self.shared, "an RDB transfer", rdb::serve(Rc::clone(self), to));
+            }
         }
         socket.mark_touched(to.slot, touched);
     }
@@ -125,7 +130,7 @@ impl Shell {
         self.shared.shards[usize::from(to.shard)].post(Mail::Push(to, Box::new(push)), 1);
     }
 
-    fn socket_at(&self, address: ClientAddress) -> Option<Rc<ClientSocket>> {
+    pub(super) fn socket_at(&self, address: ClientAddress) -> Option<Rc<ClientSocket>> {
         self.socket(address.slot).filter(|it| it.connection == address.id && !it.broken.get())
     }
 

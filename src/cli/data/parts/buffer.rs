@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use peerage_client::new_request_id;
 
@@ -63,19 +63,28 @@ impl<L> Buffer<L> {
         if let Some(file) = &mut self.file {
             return file.write_all(&newest);
         }
-        let path = self.folder.join(format!("peerage-{}", new_request_id()?));
-        let new =
-            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-        fs::remove_file(path)?;
-        self.file.insert(new).write_all(&newest)
+        self.file.insert(temporary_file(&self.folder)?).write_all(&newest)
     }
 
     fn failure(&self, error: &io::Error) -> Failure {
-        let is_default = self.folder == std::env::temp_dir();
-        let advice = if is_default { "; set TMPDIR to a directory with room" } else { "" };
-        let folder = self.folder.display();
-        Failure::Failed(format!("cannot keep a temporary file in {folder}: {error}{advice}"))
+        cannot_keep(&self.folder, error)
     }
+}
+
+/// A file without a name, which goes when it is closed.
+pub(crate) fn temporary_file(folder: &Path) -> io::Result<File> {
+    let path = folder.join(format!("peerage-{}", new_request_id()?));
+    let new = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    fs::remove_file(path)?;
+    Ok(new)
+}
+
+/// The failure of a temporary file.
+pub(crate) fn cannot_keep(folder: &Path, error: &io::Error) -> Failure {
+    let is_default = folder == std::env::temp_dir();
+    let advice = if is_default { "; set TMPDIR to a directory with room" } else { "" };
+    let folder = folder.display();
+    Failure::Failed(format!("cannot keep a temporary file in {folder}: {error}{advice}"))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod regroup;
 mod split;
 mod upload;
 
-pub(crate) use buffer::Buffer;
+pub(crate) use buffer::{Buffer, cannot_keep, temporary_file};
 pub(crate) use download::{
     Attempt, Download, download, download_live, read_part, read_parts, show,
 };

@@ -43,6 +43,7 @@ pub(crate) enum Control {
     Pubsub,
     Quit,
     Randomkey,
+    Replconf,
     Reset,
     Role,
     Scan,
@@ -51,6 +52,7 @@ pub(crate) enum Control {
     Sentinel,
     Slowlog,
     Subscribe,
+    Sync,
     Unsubscribe,
     Unwatch,
     Wait,
@@ -126,6 +128,9 @@ pub(super) const SERVER: &[Command] = &[
     control("monitor", 1, Group::Node, Control::Monitor)
         .role(Some(Role::Admin))
         .says("", "streams the commands that this node receives, without credentials"),
+    control("replconf", -1, Group::Node, Control::Replconf)
+        .role(Some(Role::Admin))
+        .says("[CAPA capability] [RDB-ONLY 1]", "prepares SYNC, as redis-cli --rdb does"),
     control("role", 1, Group::Node, Control::Role)
         .says("", "returns whether this node is a master or a replica"),
     control("sentinel", -2, Group::Node, Control::Sentinel)
@@ -139,6 +144,9 @@ pub(super) const SERVER: &[Command] = &[
         .role(Some(Role::Admin))
         .with(subcommands::SLOWLOG)
         .says("SUBCOMMAND [argument ...]", "reports the slow commands of this node"),
+    control("sync", 1, Group::Node, Control::Sync)
+        .role(Some(Role::Admin))
+        .says("", "sends the whole cluster as an RDB file to redis-cli --rdb; refuses a replica"),
     read("time", 1, keyless::time)
         .keys(0, 0, 0)
         .group(Group::Node)

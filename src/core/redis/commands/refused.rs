@@ -35,9 +35,7 @@ pub(super) const REFUSED: &[(Verdict, &[&str])] = &[
     (Never(PERSISTENCE), &["bgrewriteaof", "bgsave", "lastsave", "save"]),
     (Never(PROCESS), &["debug", "module", "shutdown"]),
     (Never(DUMPS), &["migrate"]),
-    (Never(REPLICATION), &[
-        "failover", "psync", "replconf", "replicaof", "restore-asking", "slaveof", "sync",
-    ]),
+    (Never(REPLICATION), &["failover", "psync", "replicaof", "restore-asking", "slaveof"]),
     (Later(SEARCH), &[
         "ft._list", "ft.aggregate", "ft.aliasadd", "ft.aliasdel", "ft.aliasupdate", "ft.alter",
         "ft.config", "ft.create", "ft.cursor", "ft.dictadd", "ft.dictdel", "ft.dictdump",

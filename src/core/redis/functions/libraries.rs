@@ -85,6 +85,10 @@ impl Libraries {
         by_name
     }
 
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(Library::source)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Library> {
         self.0.iter()
     }

@@ -1,12 +1,12 @@
-//! The RDB format of Redis, as far as it describes one value. `DUMP`, `RESTORE` and the importer
-//! share it. The records around the values of a file are the importer's.
+//! The RDB format of Redis, which `DUMP`, `RESTORE`, the import and the export share. The importer
+//! reads the records around the values of a file itself.
 //!
 //! | where | what |
 //! | --- | --- |
 //! | `reader`, `packed` | numbers, strings and the checksum; many elements in one string |
 //! | `value`, `stream`, `template`, `skip` | reading a value in any encoding |
 //! | `text` | the JSON text that reading a collection yields |
-//! | `writer/` | writing a value, in encodings that Redis 7.0 and later can read |
+//! | `writer/` | writing a value or a file, in encodings that Redis 7.0 and later can read |
 //! | `dump` | the payload of `DUMP`: a value, a version and a checksum |
 
 pub(crate) mod dump;
@@ -24,6 +24,7 @@ pub use stream::lost_of_stream;
 pub use template::Templates;
 pub use text::Text;
 pub use value::{Value, lost_field_ttls};
+pub use writer::{FileWriter, ValueWriter};
 
 /// Begins what modules have attached to the next key.
 pub const KEY_METADATA: u8 = 243;

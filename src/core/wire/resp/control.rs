@@ -31,6 +31,8 @@ impl Planner {
             Control::Watch => self.watch(arguments, session)?,
             Control::Unwatch => self.unwatch(),
             Control::Monitor => self.monitor(),
+            Control::Replconf => self.replconf(arguments)?,
+            Control::Sync => self.sync()?,
             Control::Publish => self.publish(arguments, session)?,
             Control::Pubsub => self.pubsub(command, arguments, session)?,
             Control::Script => self.script(command, arguments, session)?,

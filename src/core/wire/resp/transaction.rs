@@ -117,6 +117,11 @@ impl Transactions {
         self.watched.has_failed |= command.is(Control::Watch);
     }
 
+    /// Decodes no further command.
+    pub(super) fn pause(&mut self) {
+        self.is_paused = true;
+    }
+
     /// Ends the pause behind a call that is refused after all.
     pub(super) fn resume(&mut self) {
         self.is_paused = false;

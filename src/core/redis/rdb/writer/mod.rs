@@ -1,13 +1,18 @@
 //! Writes values in the simplest encoding of each type, without compression. Redis chooses its own
 //! representation when it loads them.
 
+mod draft;
+mod file;
 mod listpack;
 mod stream;
+mod value;
 
 use bytes::Bytes;
 
-use crate::api::collection::sorted_set::{BY_SCORE, Member};
-use crate::api::collection::{Kind, Trees, list, members};
+pub use file::FileWriter;
+pub use value::ValueWriter;
+
+use crate::api::collection::Kind;
 use crate::redis::numbers;
 
 /// The version of Redis 7.0. The next one adds nothing that Peerage stores.
@@ -27,32 +32,11 @@ pub(crate) fn encoding(kind: Kind) -> u8 {
 
 /// Appends a string, or a collection that is given in its inline form.
 pub(crate) fn put_value(out: &mut Vec<u8>, kind: Kind, inline: &Bytes) {
-    match kind {
-        Kind::String => put_string(out, inline),
-        Kind::Hash | Kind::Set => {
-            put_length(out, members(kind, inline).count());
-            for (name, value) in members(kind, inline) {
-                put_string(out, name);
-                if kind == Kind::Hash {
-                    put_string(out, value);
-                }
-            }
-        }
-        Kind::List => {
-            let trees = Trees::decode(inline);
-            put_length(out, trees.len(list::ELEMENTS));
-            trees.range(list::ELEMENTS, 0..usize::MAX).for_each(|pair| put_string(out, &pair.1));
-        }
-        Kind::SortedSet => {
-            let trees = Trees::decode(inline);
-            put_length(out, trees.len(BY_SCORE));
-            for pair in trees.range(BY_SCORE, 0..usize::MAX) {
-                let Member { name, score } = Member::of(BY_SCORE, pair);
-                put_string(out, &name);
-                out.extend(score.number().to_le_bytes());
-            }
-        }
-        Kind::Stream => stream::put(out, &Trees::decode(inline)),
+    let mut value = ValueWriter::new(kind);
+    value.add(inline);
+    let (bytes, order) = value.finish();
+    for range in order {
+        out.extend_from_slice(&bytes[range]);
     }
 }
 

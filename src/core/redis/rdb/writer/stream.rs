@@ -1,5 +1,10 @@
 //! Writes a stream with its consumer groups.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::draft::{Draft, Section};
 use super::listpack::Listpack;
 use super::{put_length, put_number, put_string};
 use crate::api::collection::stream::{
@@ -12,21 +17,93 @@ use crate::redis::rdb::stream::SAME_FIELDS;
 /// The entries in one listpack, as by default in Redis.
 const NODE_ENTRIES: usize = 100;
 
-pub(super) fn put(out: &mut Vec<u8>, trees: &Trees) {
-    let entries: Vec<&Pair> = trees.range(ENTRIES, 0..usize::MAX).collect();
-    put_length(out, entries.len().div_ceil(NODE_ENTRIES));
-    entries.chunks(NODE_ENTRIES).for_each(|node| put_node(out, node));
-    put_length(out, entries.len());
-    let metadata = trees.range(METADATA, 0..1).next().map(|pair| Metadata::decode(&pair.1));
-    let Metadata { last_id, max_deleted_id, entries_added } = metadata.unwrap_or_default();
-    let first_id = entries.first().map_or(Id::MIN, |entry| Id::of_key(&entry.0));
-    for id in [last_id, first_id, max_deleted_id] {
-        put_id(out, id);
+/// What is known of a stream from its parts so far. Their entries ascend.
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    nodes: Section,
+    entries: usize,
+    first_id: Option<Id>,
+    /// That of the last part, which covers every entry.
+    metadata: Metadata,
+    groups: BTreeMap<Bytes, (Group, Deliveries)>,
+}
+
+#[derive(Debug, Default)]
+struct Deliveries {
+    pending: Section,
+    /// When each consumer was last seen, and the ids of its pending entries.
+    consumers: BTreeMap<Bytes, (u64, Section)>,
+}
+
+impl Stream {
+    pub(super) fn add(&mut self, draft: &mut Draft, trees: &Trees) {
+        let entries: Vec<&Pair> = trees.range(ENTRIES, 0..usize::MAX).collect();
+        for node in entries.chunks(NODE_ENTRIES) {
+            draft.add(&mut self.nodes, |out| put_node(out, node));
+        }
+        self.entries += entries.len();
+        self.first_id = self.first_id.or(entries.first().map(|entry| Id::of_key(&entry.0)));
+        if let Some((_, metadata)) = trees.range(METADATA, 0..1).next() {
+            self.metadata = Metadata::decode(metadata);
+        }
+        for (name, value) in trees.range(GROUPS, 0..usize::MAX) {
+            // Names are copied, because a slice would keep its whole part in memory.
+            let group = Group::decode((Bytes::copy_from_slice(name), value.clone()));
+            let known = self.groups.entry(group.name.clone());
+            let (group, deliveries) = known.or_insert_with(|| (group, Deliveries::default()));
+            deliveries.add(draft, trees, group);
+        }
     }
-    put_number(out, entries_added);
-    put_length(out, trees.len(GROUPS));
-    for pair in trees.range(GROUPS, 0..usize::MAX) {
-        put_group(out, trees, &Group::decode(pair.clone()));
+
+    pub(super) fn finish(self, draft: &mut Draft) {
+        let Self { nodes, entries, first_id, metadata, groups } = self;
+        draft.put_section(nodes);
+        draft.put(|out| {
+            put_length(out, entries);
+            for id in [metadata.last_id, first_id.unwrap_or(Id::MIN), metadata.max_deleted_id] {
+                put_id(out, id);
+            }
+            put_number(out, metadata.entries_added);
+            put_length(out, groups.len());
+        });
+        for (group, Deliveries { pending, consumers }) in groups.into_values() {
+            draft.put(|out| {
+                put_string(out, &group.name);
+                put_id(out, group.last_delivered_id);
+                put_number(out, group.entries_read.unwrap_or(u64::MAX));
+            });
+            draft.put_section(pending);
+            draft.put(|out| put_length(out, consumers.len()));
+            for (name, (seen_ms, ids)) in consumers {
+                draft.put(|out| {
+                    put_string(out, &name);
+                    out.extend(seen_ms.to_le_bytes());
+                });
+                draft.put_section(ids);
+            }
+        }
+    }
+}
+
+impl Deliveries {
+    fn add(&mut self, draft: &mut Draft, trees: &Trees, group: &Group) {
+        let prefix = group.prefix(None);
+        for pending in with_prefix(trees, PENDING, &prefix).map(Pending::decode) {
+            draft.add(&mut self.pending, |out| {
+                out.extend_from_slice(&pending.id.key(&[]));
+                out.extend(pending.delivered_ms.to_le_bytes());
+                put_number(out, pending.deliveries);
+            });
+        }
+        for consumer in with_prefix(trees, CONSUMERS, &prefix).map(Consumer::decode) {
+            let name = Bytes::copy_from_slice(&consumer.name);
+            let (seen_ms, ids) = self.consumers.entry(name).or_default();
+            *seen_ms = consumer.seen_ms;
+            let own = group.prefix(Some(&consumer.name));
+            for (key, _) in with_prefix(trees, PENDING_BY_CONSUMER, &own) {
+                draft.add(ids, |out| out.extend_from_slice(&Id::of_key(key).key(&[])));
+            }
+        }
     }
 }
 
@@ -62,29 +139,6 @@ fn put_node(out: &mut Vec<u8>, entries: &[&Pair]) {
     }
     put_string(out, &first.key(&[]));
     node.put(out);
-}
-
-fn put_group(out: &mut Vec<u8>, trees: &Trees, group: &Group) {
-    put_string(out, &group.name);
-    put_id(out, group.last_delivered_id);
-    put_number(out, group.entries_read.unwrap_or(u64::MAX));
-    let prefix = group.prefix(None);
-    put_length(out, with_prefix(trees, PENDING, &prefix).count());
-    for pending in with_prefix(trees, PENDING, &prefix).map(Pending::decode) {
-        out.extend_from_slice(&pending.id.key(&[]));
-        out.extend(pending.delivered_ms.to_le_bytes());
-        put_number(out, pending.deliveries);
-    }
-    put_length(out, with_prefix(trees, CONSUMERS, &prefix).count());
-    for consumer in with_prefix(trees, CONSUMERS, &prefix).map(Consumer::decode) {
-        put_string(out, &consumer.name);
-        out.extend(consumer.seen_ms.to_le_bytes());
-        let own = group.prefix(Some(&consumer.name));
-        put_length(out, with_prefix(trees, PENDING_BY_CONSUMER, &own).count());
-        for (key, _) in with_prefix(trees, PENDING_BY_CONSUMER, &own) {
-            out.extend_from_slice(&Id::of_key(key).key(&[]));
-        }
-    }
 }
 
 fn put_id(out: &mut Vec<u8>, id: Id) {

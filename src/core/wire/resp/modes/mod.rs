@@ -6,12 +6,14 @@
 //! | `options` | the subcommands that set up client tracking |
 //! | `cache` | the keys that a tracking client may have cached |
 //! | `pushes` | writes invalidations and monitored commands, and talks to the shell |
+//! | `rdb` | the commands that ask for an RDB file |
 //!
 //! A connection in none of these modes has no [`Modes`], and its calls have no [`Note`].
 
 mod cache;
 pub(super) mod options;
 pub(super) mod pushes;
+mod rdb;
 
 use std::collections::VecDeque;
 
@@ -27,12 +29,14 @@ use crate::wire::Call;
 use crate::wire::diagnostics::monitor::Monitor;
 use cache::{Cache, KeyUse};
 use pushes::ModeEvent;
+use rdb::Handshake;
 
 #[derive(Debug, Default)]
 pub(in crate::wire) struct Modes {
     replies: ReplyMode,
     cache: Option<Cache>,
     monitor: Option<Monitor>,
+    handshake: Handshake,
     /// What the shell has not taken yet.
     events: Vec<ModeEvent>,
     /// Those of the unanswered calls, with their numbers.
@@ -52,6 +56,8 @@ enum ReplyMode {
 #[derive(Debug, Default)]
 struct Note {
     is_muted: bool,
+    /// Whether an RDB file takes the place of the answer.
+    sends_rdb: bool,
     /// Whether the connection is a monitor from then on, if that changes.
     monitors: Option<bool>,
     keys: KeyUse,
@@ -93,9 +99,10 @@ impl Planner {
     ) {
         let Some(modes) = self.modes.as_deref_mut() else { return };
         let is = |control| accepted.is_some_and(|(command, _)| command.is(control));
-        let mut note = Note::default();
+        let mut note = Note { sends_rdb: is(Control::Sync), ..Note::default() };
         if is(Control::Reset) {
             modes.stop_tracking();
+            modes.handshake = Handshake::default();
             (modes.replies, note.monitors) = (ReplyMode::On, Some(false));
         } else if is(Control::Monitor) {
             note.monitors = Some(true);
@@ -149,6 +156,7 @@ impl Modes {
         self.replies == ReplyMode::On
             && self.cache.is_none()
             && self.monitor.is_none()
+            && self.handshake == Handshake::default()
             && self.notes.is_empty()
     }
 }

@@ -24,6 +24,8 @@ pub enum ModeEvent {
     Redirect(ClientAddress, Stale),
     /// [`Connection::put_monitored`] must be called regularly from now on.
     Monitor,
+    /// An RDB file must follow the answers so far, and end the connection.
+    SendRdb,
 }
 
 impl From<Interest> for ModeEvent {
@@ -102,8 +104,14 @@ impl Connection {
     /// Appends the commands since the last call. Returns `None` unless it is a monitor, and `false`
     /// if it must be closed, because it has missed some or lost its role.
     pub fn put_monitored(&mut self, out: &mut BytesMut) -> Option<bool> {
-        let (monitor, access) = (self.codec.modes()?.monitor.as_ref()?, &self.session.access);
-        Some(access.require(Role::Admin).is_ok() && access.scope().is_none() && monitor.drain(out))
+        let is_allowed = self.is_unlimited_admin();
+        let monitor = self.codec.modes()?.monitor.as_ref()?;
+        Some(is_allowed && monitor.drain(out))
+    }
+
+    /// Whether the client has the role admin, and no scope.
+    pub fn is_unlimited_admin(&self) -> bool {
+        self.session.access.require(Role::Admin).is_ok() && self.session.access.scope().is_none()
     }
 
     /// Looks at the replies to the oldest call. Returns whether its answer is muted.
@@ -133,7 +141,8 @@ impl Connection {
             modes.monitor = Some(facts.gauges.activity.monitors.add(facts.now));
             modes.events.push(ModeEvent::Monitor);
         }
-        note.is_muted
+        modes.events.extend(note.sends_rdb.then_some(ModeEvent::SendRdb));
+        note.is_muted || note.sends_rdb
     }
 
     /// Follows the answer, which begins at `start`.
