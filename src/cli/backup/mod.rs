@@ -20,7 +20,6 @@ mod restore;
 pub(super) mod retry;
 mod snapshots;
 mod verify;
-mod writer;
 
 use clap::{Args, Subcommand};
 
@@ -37,6 +36,7 @@ Examples:
   peerage backup create monday.backup --addr 127.0.0.1:6379,127.0.0.1:6380
   peerage backup verify monday.backup
   peerage backup restore monday.backup --yes
+  peerage backup restore backups --at 14:05 --bucket db1 --delete-extra
   peerage backup create - | gzip > monday.backup.gz
 
 Exit codes: 1 the backup is damaged, or the command did not finish and can be repeated.")]
@@ -51,7 +51,7 @@ enum Action {
     Create(create::Create),
     /// Check every byte of a backup, and list its buckets; needs no cluster
     Verify(verify::Verify),
-    /// Verify a backup, then write its buckets and keys; other keys of the cluster stay
+    /// Verify a backup, show a plan, then write all of its keys or a part of them
     Restore(restore::Restore),
 }
 
