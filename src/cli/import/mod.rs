@@ -11,7 +11,7 @@ mod parts;
 mod pipeline;
 mod rdb;
 mod record;
-mod remote;
+pub(super) mod remote;
 mod shape;
 mod sink;
 mod source;

@@ -139,7 +139,7 @@ mod tests {
         );
         assert_eq!(names.lines().count(), 44 + 55 + 56);
         for name in names.lines() {
-            assert!(crate::cli::sim::source::load(Some(name.as_ref()), None).is_ok(), "{name}");
+            assert!(crate::cli::sim::source::load(Some(name.as_ref()), &[]).is_ok(), "{name}");
         }
     }
 

@@ -13,9 +13,11 @@ const LISTED_MAX: usize = 20;
 const VALUES_MAX: usize = 10;
 
 pub(super) fn text(summary: &Summary<'_>) -> String {
-    let Counts { sent, ok, refused, unknown, error, .. } = summary.total;
+    let Counts { sent, ok, refused, unknown, error, aborted, .. } = summary.total;
+    let aborted = if aborted > 0 { format!(", {aborted} aborted") } else { String::new() };
     let (sent, errors) = (counted(sent, "request"), counted(error, "error"));
-    let mut text = format!("\n{sent}: {ok} ok, {refused} refused, {unknown} unknown, {errors}\n");
+    let mut text =
+        format!("\n{sent}: {ok} ok, {refused} refused, {unknown} unknown, {errors}{aborted}\n");
     text += &remarks(summary.unsupported, summary.notes);
     text += &groups(summary);
     if !summary.outages.is_empty() {
@@ -48,17 +50,28 @@ pub(super) fn table(rows: &[Vec<String>], right_aligned: &[usize]) -> Vec<String
     rows.iter().map(|row| format!("{}\n", line(row).trim_end())).collect()
 }
 
+/// Empties a column that has no count above 0 below its heading.
+pub(super) fn hide_if_zero(rows: &mut [Vec<String>], column: usize) {
+    if rows[1..].iter().all(|row| matches!(row[column].as_str(), "" | "0")) {
+        for row in rows {
+            row[column].clear();
+        }
+    }
+}
+
 fn groups(summary: &Summary<'_>) -> String {
-    let head = ["", "", "ok", "refused", "unknown", "error", "p50", "p99", "max"];
+    let head = ["", "", "ok", "refused", "unknown", "error", "aborted", "p50", "p99", "max"];
     let mut rows = vec![head.map(String::from).to_vec()];
     for group in &summary.groups {
-        let Counts { ok, refused, unknown, error, p50_us, p99_us, max_us, .. } = group.counts;
+        let Counts { ok, refused, unknown, error, aborted, p50_us, p99_us, max_us, .. } =
+            group.counts;
         let mut row = vec![group.site.to_owned(), group.command.to_owned()];
-        row.extend([ok, refused, unknown, error].map(|count| count.to_string()));
+        row.extend([ok, refused, unknown, error, aborted].map(|count| count.to_string()));
         row.extend([p50_us, p99_us, max_us].map(|us| us.map_or_else(|| "-".into(), span)));
         rows.push(row);
     }
-    let lines = table(&rows, &[2, 3, 4, 5, 6, 7, 8]);
+    hide_if_zero(&mut rows, 6);
+    let lines = table(&rows, &[2, 3, 4, 5, 6, 7, 8, 9]);
     let (mut text, mut shown) = (format!("\n{}", lines[0]), None);
     for (group, line) in summary.groups.iter().zip(&lines[1..]) {
         if shown.replace(group.phase) != Some(group.phase) {

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use peerage_sim::ParseError;
 use peerage_sim::rehearsal::Rehearsal;
@@ -18,20 +18,38 @@ const ERRORS_MAX: usize = 50;
 const THREE_NODES: &str = "name = \"three nodes\"\nduration = \"1s\"\n";
 
 /// Reads a scenario with its traffic, of which `traffic` takes the place.
-pub(super) fn load(path: Option<&Path>, traffic: Option<&Path>) -> Result<Rehearsal, Failure> {
+pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Rehearsal, Failure> {
     let text = path.map_or_else(|| Ok(THREE_NODES.into()), scenario_text)?;
     let path = path.unwrap_or(Path::new(""));
     let mut rehearsal = Rehearsal::from_toml(&text).map_err(|errors| invalid(path, &errors))?;
-    let named = rehearsal.traffic_file.as_ref().map(|name| path.with_file_name("").join(name));
-    if let Some(traffic) = traffic.or(named.as_deref()) {
+    let beside = |name: &String| path.with_file_name("").join(name);
+    let named: Vec<PathBuf> = rehearsal.traffic.files.iter().map(beside).collect();
+    let traffic = if traffic.is_empty() { named.as_slice() } else { traffic };
+    if !traffic.is_empty() {
         rehearsal.use_redis().map_err(|errors| invalid(path, &errors))?;
-        let bytes =
-            read(traffic, TRAFFIC_MIB_MAX).map_err(|error| unreadable(traffic, &error, ""))?;
-        rehearsal
-            .add_traffic(&decode(traffic, &bytes)?)
-            .map_err(|errors| invalid(traffic, &errors))?;
+        add_traffic(&mut rehearsal, traffic)?;
+    }
+    if let Some(keys) = rehearsal.traffic.keys_file.as_ref().map(beside) {
+        rehearsal.add_keys(&traffic_text(&keys)?).map_err(|error| invalid(&keys, &[error]))?;
     }
     Ok(rehearsal)
+}
+
+pub(super) fn add_traffic(rehearsal: &mut Rehearsal, paths: &[PathBuf]) -> Result<(), Failure> {
+    let mut texts = Vec::new();
+    for path in paths {
+        texts.push(traffic_text(path)?);
+        if texts.iter().map(String::len).sum::<usize>() as u64 > TRAFFIC_MIB_MAX << 20 {
+            return Err(Failure::Usage(format!(
+                "the recordings have more than {TRAFFIC_MIB_MAX} MiB together; nothing was run"
+            )));
+        }
+    }
+    rehearsal.add_traffic(&texts).map_err(|(file, errors)| invalid(&paths[file], &errors))
+}
+
+fn traffic_text(path: &Path) -> Result<String, Failure> {
+    decode(path, &read(path, TRAFFIC_MIB_MAX).map_err(|error| unreadable(path, &error, ""))?)
 }
 
 pub(super) fn invalid(path: &Path, errors: &[ParseError]) -> Failure {

@@ -20,9 +20,10 @@ use crate::cli::failure::Failure;
 pub(super) struct SourceFlags {
     /// A scenario file in TOML, or a name from `sim list` [default: a random one, from its seed]
     file: Option<PathBuf>,
-    /// Also replay this saved output of `redis-cli monitor`; without a scenario, on three nodes
+    /// Also replay this saved output of `redis-cli monitor`; without a scenario, on three nodes.
+    /// Repeat it to merge several by time
     #[arg(long, value_name = "FILE", conflicts_with_all = ["mode", "conditional", "sites"])]
-    traffic: Option<PathBuf>,
+    traffic: Vec<PathBuf>,
     /// Plant this bug to test that the simulator detects it; see `sim list-faults --planted`
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
@@ -91,15 +92,13 @@ impl SourceFlags {
     /// Reads the scenario file, if one was given.
     pub(super) fn read(&self) -> Result<Source, Failure> {
         let planted = self.planted.as_deref().map(planted_bug).transpose()?;
-        let rehearsal = self
-            .has_file()
-            .then(|| load(self.file.as_deref(), self.traffic.as_deref()))
-            .transpose()?;
+        let rehearsal =
+            self.has_file().then(|| load(self.file.as_deref(), &self.traffic)).transpose()?;
         let mut words = String::new();
         if let Some(file) = &self.file {
             words = format!(" {}", file.display());
         }
-        if let Some(file) = &self.traffic {
+        for file in &self.traffic {
             words = format!("{words} --traffic {}", file.display());
         }
         if let Some(bug) = planted {
@@ -153,7 +152,7 @@ impl SourceFlags {
 
     /// Whether a file was given.
     pub(super) fn has_file(&self) -> bool {
-        self.file.is_some() || self.traffic.is_some()
+        self.file.is_some() || !self.traffic.is_empty()
     }
 }
 
@@ -234,7 +233,7 @@ pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Reads a scenario file, reporting all of its errors at once.
-pub(super) fn load(path: Option<&Path>, traffic: Option<&Path>) -> Result<Rehearsal, Failure> {
+pub(super) fn load(path: Option<&Path>, traffic: &[PathBuf]) -> Result<Rehearsal, Failure> {
     let rehearsal = files::load(path, traffic)?;
     rehearsal.scenario.options.bug().map(available).transpose()?;
     Ok(rehearsal)

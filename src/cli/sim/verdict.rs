@@ -77,8 +77,6 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     let seed = outcome.scenario.options.seed;
     let mut text = headline(&outcome.scenario, outcome.violations.is_empty());
     let recorded = Scenario { steps: outcome.recorded.clone(), ..outcome.scenario.clone() };
-    let operations =
-        if source.uses_redis() { outcome.tally.operations } else { recorded.operations() as u64 };
     writeln!(
         text,
         "  {}, {} virtual s, {} events; {}, {}, {} acknowledged",
@@ -86,7 +84,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         outcome.ended_us / 1_000_000,
         HumanCount(outcome.tally.events),
         counted(HumanCount(recorded.faults() as u64), "fault"),
-        counted(HumanCount(operations), "operation"),
+        counted(HumanCount(outcome.tally.operations), "operation"),
         counted(HumanCount(outcome.acknowledged as u64), "write"),
     )
     .expect("writing to a String cannot fail");

@@ -38,9 +38,9 @@ Examples:
 pub(super) struct WhatIf {
     /// A scenario file
     file: PathBuf,
-    /// Also replay this saved output of `redis-cli monitor`
+    /// Also replay this saved output of `redis-cli monitor`; repeat it to merge several by time
     #[arg(long, value_name = "FILE")]
-    traffic: Option<PathBuf>,
+    traffic: Vec<PathBuf>,
     /// When each fault begins [default: after a sixth of the workload]
     #[arg(long, value_name = "TIME", value_parser = microseconds)]
     at: Option<u64>,
@@ -60,7 +60,7 @@ pub(super) struct WhatIf {
 
 impl WhatIf {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let mut rehearsal = source::load(Some(&self.file), self.traffic.as_deref())?;
+        let mut rehearsal = source::load(Some(&self.file), &self.traffic)?;
         rehearsal.use_redis().map_err(|errors| files::invalid(&self.file, &errors))?;
         rehearsal.keep_only_workload();
         let seed = self.seed.unwrap_or(rehearsal.scenario.options.seed);
@@ -137,9 +137,19 @@ fn try_all(rehearsal: &Rehearsal, cases: &[Case], jobs: usize) -> Result<Vec<Fin
 }
 
 fn text(name: &str, during: &Range<u64>, findings: &[Finding]) -> String {
-    let head = ["what if", "refused", "unknown", "slowest", "what stops", "for", "what is lost"];
+    let head = [
+        "what if",
+        "refused",
+        "unknown",
+        "aborted",
+        "slowest",
+        "what stops",
+        "for",
+        "what is lost",
+    ];
     let mut rows = vec![head.map(String::from).to_vec()];
     rows.extend(findings.iter().flat_map(rows_of));
+    clients::hide_if_zero(&mut rows, 3);
     let calm = &findings[0];
     let (requests, from, to) =
         (counted(calm.counts.sent, "request"), span(during.start), span(during.end));
@@ -148,7 +158,7 @@ fn text(name: &str, during: &Range<u64>, findings: &[Finding]) -> String {
         calm.errors.iter().map(|(name, error)| format!("{name} fails without any fault: {error}"));
     text +=
         &clients::remarks(&calm.unsupported, &errors.chain(calm.notes.clone()).collect::<Vec<_>>());
-    text.extend(["\n", &clients::table(&rows, &[1, 2, 3, 5]).concat()]);
+    text.extend(["\n", &clients::table(&rows, &[1, 2, 3, 4, 6]).concat()]);
     for finding in findings {
         text.extend(
             finding.violations.first().map(|it| format!("VIOLATED: {}: {it}\n", finding.fault)),
@@ -163,6 +173,7 @@ fn rows_of(finding: &Finding) -> Vec<Vec<String>> {
         finding.fault.clone(),
         finding.counts.refused.to_string(),
         finding.counts.unknown.to_string(),
+        finding.counts.aborted.to_string(),
         finding.slowest_us.map_or_else(|| "-".into(), span),
     ]);
     let row = |index: usize| {

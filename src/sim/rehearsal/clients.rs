@@ -112,6 +112,12 @@ impl RedisClients {
         }
     }
 
+    /// Changes to another workload, while no connection is open.
+    pub(super) fn begin_workload(&mut self, workload: &Arc<Workload>) {
+        let Self { first, single_partition, writes, .. } = std::mem::take(self);
+        *self = Self { single_partition, writes, ..Self::new(workload, first) };
+    }
+
     /// Whether a node has a request in flight, which it finishes before it stops gracefully.
     pub(crate) fn awaits(&self, place: Place) -> bool {
         let mut pending = self.open.values().filter_map(|it| it.pending.as_ref());
@@ -330,7 +336,7 @@ impl RedisClients {
         match verdict {
             Verdict::Ok => io.env.tally.ok += 1,
             Verdict::Unknown => io.env.tally.unknown += 1,
-            Verdict::Refused | Verdict::Error => io.env.tally.refused += 1,
+            Verdict::Refused | Verdict::Error | Verdict::Aborted => io.env.tally.refused += 1,
         }
     }
 }
@@ -340,7 +346,8 @@ impl Pending {
     fn result(&self, request: &Request) -> Option<(Verdict, Value)> {
         let last = self.replies.get(request.commands.len() - 1)?;
         let value = self.replies.iter().find(|it| reply::error(it).is_some()).unwrap_or(last);
-        Some((reply::verdict(value), value.clone()))
+        let is_aborted = value.is_null() && words::is(request.commands.last()?, "EXEC");
+        Some((if is_aborted { Verdict::Aborted } else { reply::verdict(value) }, value.clone()))
     }
 }
 
@@ -414,7 +421,7 @@ fn answered(client: usize, verdict: Verdict, value: &Value) -> Details {
     let outcome = match verdict {
         Verdict::Ok => Told::Ok,
         Verdict::Unknown => Told::Unknown,
-        Verdict::Refused | Verdict::Error => Told::Refused,
+        Verdict::Refused | Verdict::Error | Verdict::Aborted => Told::Refused,
     };
     let facts = Facts::Answered { client, outcome, values: Vec::new() };
     Details { facts, ..Details::text(reply::shown(value)) }

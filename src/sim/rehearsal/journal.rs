@@ -21,6 +21,8 @@ pub(super) const NO_REPLY: &str = "the connection broke or timed out";
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {
     Ok,
+    /// An EXEC that applied nothing, because a watched key had changed.
+    Aborted,
     /// An error that a healthy cluster gives too, such as WRONGTYPE.
     Error,
     /// It may have been applied.
@@ -88,11 +90,13 @@ pub(crate) struct Journal {
 }
 
 impl Verdict {
-    pub(crate) const ALL: [Self; 4] = [Self::Ok, Self::Refused, Self::Unknown, Self::Error];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Ok, Self::Refused, Self::Unknown, Self::Error, Self::Aborted];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
+            Self::Aborted => "aborted",
             Self::Error => "error",
             Self::Unknown => "unknown",
             Self::Refused => "refused",

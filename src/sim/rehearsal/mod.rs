@@ -7,6 +7,7 @@
 mod admin;
 pub(crate) mod clients;
 pub(crate) mod journal;
+pub mod keys;
 mod losses;
 mod reply;
 mod run;
@@ -23,22 +24,29 @@ use peerage_core::planted;
 use crate::{OptionsExt, Outcome, ParseError, Place, Scenario, World};
 use journal::Journal;
 pub use journal::{Exchange, FinalValue, Verdict};
+pub use traffic::recording::Recording;
 use workload::Workload;
 
 /// Everything that a scenario file can say.
 #[derive(Clone, Debug)]
 pub struct Rehearsal {
     pub scenario: Scenario,
-    /// The `file` of `[traffic]`, which the caller reads.
-    pub traffic_file: Option<String>,
-    /// The nodes that recorded traffic goes to; empty means all.
-    pub(crate) traffic_via: Vec<Place>,
+    pub traffic: Traffic,
     pub(crate) cluster: Cluster,
     /// The Redis commands, with those that stand for the typed requests of `scenario`.
     pub(crate) workload: Arc<Workload>,
     /// What in the file cannot be combined with Redis commands.
     pub(crate) obstacles: Vec<ParseError>,
     uses_redis: bool,
+}
+
+/// The table `[traffic]`. The caller reads the files that it names.
+#[derive(Clone, Debug, Default)]
+pub struct Traffic {
+    pub files: Vec<String>,
+    pub keys_file: Option<String>,
+    /// The nodes that recorded traffic goes to; empty means all.
+    pub(crate) via: Vec<Place>,
 }
 
 /// What a file says about its cluster beyond [`crate::Options`].
@@ -66,8 +74,7 @@ impl From<Scenario> for Rehearsal {
     fn from(scenario: Scenario) -> Self {
         Self {
             scenario,
-            traffic_file: None,
-            traffic_via: Vec::new(),
+            traffic: Traffic::default(),
             cluster: Cluster::default(),
             workload: Arc::default(),
             obstacles: Vec::new(),
@@ -135,7 +142,17 @@ impl Rehearsal {
                 crate::run::run_phases(&mut world);
                 world.env.trace.journal.note_typed_values(&world.truth.final_values);
             }
-            Ok(crate::run::into_outcome(world))
+            let mut outcome = crate::run::into_outcome(world);
+            let exchanges = &outcome.trace.journal.exchanges;
+            if self.uses_redis
+                || !exchanges.is_empty() && !self.scenario.options.has_random_clients()
+            {
+                // Every report counts the user's requests, not those of the setup and the checks.
+                let (counts, tally) = (summary::Counts::of(exchanges), &mut outcome.tally);
+                [tally.operations, tally.ok, tally.refused, tally.unknown] =
+                    [counts.sent, counts.ok, counts.refused, counts.unknown].map(|it| it as u64);
+            }
+            Ok(outcome)
         })
     }
 }

@@ -1,12 +1,16 @@
 //! The phases of a run with Redis commands: setup, the workload under its faults, and healing.
 
+use std::sync::Arc;
+
 use peerage_core::cluster::{SITE_DEFAULT, qualified_zone};
 use peerage_core::marks;
 use peerage_core::ordering::OrderBy;
 
 use super::clients::{CONNECTIONS_MAX, RedisClients};
+use super::keys::{KeyShape, filling, usage};
 use super::summary::span;
-use super::{Rehearsal, admin, losses};
+use super::workload::Workload;
+use super::{Rehearsal, Verdict, admin, losses};
 use crate::clients::io::Connection;
 use crate::oracle::{converged, intents, quorums};
 use crate::world::SimEvent;
@@ -25,6 +29,7 @@ pub(super) fn run_phases(world: &mut World, rehearsal: &Rehearsal) -> Result<(),
     if world.wait(|world| world.hosts.is_one_cluster(&founders)) {
         world.run_until(world.env.now_us + WARM_UP_US);
         admin::set_up(world, &rehearsal.cluster)?;
+        create_keys(world, &rehearsal.workload, &founders);
         work(world);
         world.heal();
         let healed_us = world.env.now_us;
@@ -43,12 +48,37 @@ fn prepare(world: &mut World, Rehearsal { cluster, workload, .. }: &Rehearsal) {
     world.clients.redis = RedisClients::new(workload, world.connections.len());
     world.connections.resize_with(CONNECTIONS_MAX, Connection::default);
     world.env.trace.journal.notes.clone_from(&workload.notes);
+    world.env.trace.journal.notes.extend(usage::warning(workload));
     let sites = world.truth.sites;
     for (zone, places) in &cluster.zones {
         for &place in places {
             let site = if sites.is_empty() { SITE_DEFAULT } else { sites.name(sites.of(place)) };
             world.hosts[place].settings.zone = qualified_zone(site, zone);
         }
+    }
+}
+
+/// Writes the keys that exist at the start. No report counts these requests.
+fn create_keys(world: &mut World, workload: &Arc<Workload>, via: &[Place]) {
+    if !workload.keys.iter().any(KeyShape::exists) {
+        return;
+    }
+    let filling = Arc::new(filling::workload(&workload.keys, via));
+    world.clients.redis.begin_workload(&filling);
+    world.env.schedule(0, SimEvent::Client { client: world.clients.redis.first });
+    world.wait_long(BACKLOG_US_MAX, |world| world.clients.redis.left == 0);
+    world.with_clients(|clients, io| clients.redis.close(io));
+    world.run_until(world.env.now_us + WARM_UP_US);
+    world.clients.redis.begin_workload(workload);
+    let journal = &mut world.env.trace.journal;
+    journal.notes.extend_from_slice(&filling.notes);
+    journal.unsupported.clear();
+    let (done, failed): (Vec<_>, Vec<_>) =
+        journal.exchanges.drain(..).partition(|it| it.verdict == Verdict::Ok);
+    let missing = filling.requests.len() - done.len();
+    if missing > 0 {
+        let why = failed.first().map_or("the time ran out", |it| it.reply.as_str());
+        journal.notes.push(format!("warning: writes of those keys that failed: {missing} ({why})"));
     }
 }
 

@@ -7,6 +7,7 @@
 //! * unknown: it may have been applied.
 //! * error: a healthy cluster rejects it too, as with `WRONGTYPE`. Unsupported commands are also
 //!   named.
+//! * aborted: `EXEC` applied nothing, because a watched key had changed.
 //! * p50, p99, max: the latency of successes.
 //! * outage: from a refused or unknown request until that command is next served in that site and
 //!   bucket. Other keys do not end it while failures are at most 2 s apart.
@@ -51,6 +52,7 @@ pub struct Counts {
     pub refused: usize,
     pub unknown: usize,
     pub error: usize,
+    pub aborted: usize,
     /// The latency of those that succeeded.
     pub p50_us: Option<u64>,
     pub p99_us: Option<u64>,
@@ -140,7 +142,7 @@ impl<'a> Summary<'a> {
 }
 
 impl Counts {
-    fn of<'a>(exchanges: impl IntoIterator<Item = &'a Exchange>) -> Self {
+    pub(super) fn of<'a>(exchanges: impl IntoIterator<Item = &'a Exchange>) -> Self {
         let (mut counts, mut latencies) = (Self::default(), Vec::new());
         for exchange in exchanges {
             counts.sent += 1;
@@ -149,6 +151,7 @@ impl Counts {
                 Verdict::Refused => counts.refused += 1,
                 Verdict::Unknown => counts.unknown += 1,
                 Verdict::Error => counts.error += 1,
+                Verdict::Aborted => counts.aborted += 1,
             }
         }
         latencies.sort_unstable();

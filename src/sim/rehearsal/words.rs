@@ -12,6 +12,8 @@ const WORD_CHARS_MAX: usize = 60;
 pub(super) const TEXT_CHARS_MAX: usize = 200;
 /// The most commands that the label of a transaction names.
 const LABEL_NAMES_MAX: usize = 4;
+/// The most words of one command.
+const COMMAND_WORDS_MAX: usize = 1 << 20;
 const BLOCKING: &str = "BLPOP BRPOP BLMPOP BLMOVE BRPOPLPUSH BZPOPMIN BZPOPMAX BZMPOP";
 
 pub(crate) fn of(words: &[&str]) -> Words {
@@ -23,6 +25,9 @@ pub(crate) fn of(words: &[&str]) -> Words {
 pub(crate) fn split(line: &str) -> Result<Words, String> {
     let (mut rest, mut words) = (line.as_bytes().trim_ascii(), Words::new());
     while let Some(&first) = rest.first() {
+        if words.len() == COMMAND_WORDS_MAX {
+            return Err(format!("a command may have at most {COMMAND_WORDS_MAX} arguments"));
+        }
         let word;
         (word, rest) = if matches!(first, b'"' | b'\'') {
             quoted(&rest[1..], first)?
@@ -37,6 +42,17 @@ pub(crate) fn split(line: &str) -> Result<Words, String> {
         rest = rest.trim_ascii_start();
     }
     if words.is_empty() { Err(String::from("the command is empty")) } else { Ok(words) }
+}
+
+/// The words as [`split`] reads them, each after a space.
+pub(super) fn in_quotes(words: &[Bytes]) -> String {
+    let mut text = String::new();
+    for word in words {
+        text.push_str(" \"");
+        text.extend(word.escape_ascii().map(char::from));
+        text.push('"');
+    }
+    text
 }
 
 /// The bytes up to the closing quote, and what follows it.

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value;
 
+use super::keys::KeyShape;
 use super::words::{self, Words};
 use super::{Verdict, reply};
 use crate::Place;
 
-/// The most requests of a run, and the most bytes in all their arguments.
+/// The most requests of a run, and the most arguments and bytes in all of them.
 pub(crate) const REQUESTS_MAX: usize = 250_000;
+pub(super) const WORDS_MAX: usize = 8_000_000;
 const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -20,7 +22,10 @@ pub(crate) struct Workload {
     pub(crate) senders: Vec<Sender>,
     by_name: BTreeMap<String, usize>,
     pub(crate) requests: Vec<Request>,
+    words: usize,
     bytes: usize,
+    /// What is known about keys at the start.
+    pub(super) keys: Vec<KeyShape>,
     /// What a reader of the results should know about how the workload came about.
     pub(crate) notes: Vec<String>,
 }
@@ -78,10 +83,12 @@ impl Workload {
 
     pub(crate) fn push(&mut self, request: Request) -> Result<(), String> {
         self.bytes += request.commands.iter().flatten().map(Bytes::len).sum::<usize>();
-        if self.requests.len() == REQUESTS_MAX || self.bytes > BYTES_MAX {
+        self.words += request.commands.iter().map(Vec::len).sum::<usize>();
+        if self.requests.len() == REQUESTS_MAX || self.words > WORDS_MAX || self.bytes > BYTES_MAX {
             let mib = BYTES_MAX >> 20;
             return Err(format!(
-                "a run takes at most {REQUESTS_MAX} requests and {mib} MiB of arguments"
+                "a run takes at most {REQUESTS_MAX} requests, with {WORDS_MAX} arguments of \
+                 {mib} MiB in all"
             ));
         }
         self.requests.push(request);

@@ -1,8 +1,9 @@
 // What the clients saw: a timeline of their requests, and the tables of the text report. A click
 // on the timeline lists the requests of that moment, and shows the diagram of one.
-const OUTCOMES = ["ok", "error", "unknown", "refused"];
+const OUTCOMES = ["ok", "aborted", "error", "unknown", "refused"];
 const SLOTS = 120, LISTED_MAX = 8;
 const seen = run.clients;
+const COUNTED = ["ok", "refused", "unknown", "error", ...(seen?.total.aborted ? ["aborted"] : [])];
 
 function time(us) {
   if (us === null) return "-";
@@ -102,18 +103,37 @@ function drawTimeline() {
   }
 }
 
+// A violation keeps the headline. Otherwise it says what the clients saw.
+function drawHeadline() {
+  const { sent, ok } = seen.total, [longest] = seen.outages;
+  const all = `${sent} request${sent === 1 ? "" : "s"}`;
+  const parts = [ok === sent ? `${ok} of ${all} succeeded.` : `${sent - ok} of ${all} failed.`];
+  if (longest) {
+    parts.push(`${longest.command} stopped for ${time(longest.span_us)}`
+      + `${longest.ended ? "" : " or more"}${longest.site && ` in ${longest.site}`}.`);
+  }
+  if (seen.lost_writes) parts.push(`Acknowledged writes lost: ${seen.lost_writes}.`);
+  const badge = seen.lost_writes ? "data lost" : longest ? "outage" : ok < sent ? "failures" : "ok";
+  $("badge").textContent = badge;
+  $("badge").classList.toggle("broken", badge !== "ok");
+  $("verdict").textContent = parts.join(" ");
+  $("name").textContent += ` ${run.verdict}`;
+  document.title = `Peerage simulation: ${parts[0]}`;
+}
+
 function drawClients() {
+  if (run.held) drawHeadline();
   $("clients").hidden = false;
   element($("totals"), "b", `${seen.total.sent} requests`);
-  for (const outcome of ["ok", "refused", "unknown", "error"]) {
+  for (const outcome of COUNTED) {
     element($("totals"), "i", undefined, { class: outcome });
     element($("totals"), "span", `${seen.total[outcome]} ${outcome}`);
   }
   drawTimeline();
   fillTable("groups",
-    ["from", "phase", "site", "command", "ok", "refused", "unknown", "error", "p50", "p99", "max"],
+    ["from", "phase", "site", "command", ...COUNTED, "p50", "p99", "max"],
     seen.groups.map((it) => [time(seen.phases[it.phase].from_us), seen.phases[it.phase].name,
-      it.site, it.command, it.ok, it.refused, it.unknown, it.error,
+      it.site, it.command, ...COUNTED.map((name) => it[name]),
       ...[it.p50_us, it.p99_us, it.max_us].map(time)]));
   $("ending").textContent = `Final values: ${seen.keys} keys, ${seen.keys_with_siblings} with `
     + `siblings${seen.values.length < seen.keys ? `; ${seen.values.length} are listed` : ""}`;
@@ -121,7 +141,8 @@ function drawClients() {
     [it.bucket, it.key, it.values[0], it.values.slice(1).join(" | ")]));
   const notes = Object.entries(seen.unsupported).map(([name, n]) => `unsupported: ${name} ${n}`);
   if (seen.lost_writes) notes.push(`acknowledged writes that are lost: ${seen.lost_writes}`);
-  for (const note of [...notes, ...seen.notes]) element($("notes"), "li", note);
+  for (const note of [...notes, ...seen.notes])
+    element($(note.startsWith("warning: ") ? "warnings" : "notes"), "li", note);
   $("whole").addEventListener("click", () => {
     $("showing").textContent = "Overview";
     $("instead").textContent = "";

@@ -16,7 +16,7 @@ trait Stream: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Stream for T {}
 
-pub(super) struct Connection {
+pub(in crate::cli) struct Connection {
     stream: BufReader<Box<dyn Stream>>,
     /// The socket below the stream, for its timeout. A recording has none.
     socket: Option<TcpStream>,
@@ -55,7 +55,7 @@ impl Connection {
     }
 
     /// Whether input, or its end, arrives within this time.
-    pub(super) fn has_input_within(&mut self, time: Duration) -> io::Result<bool> {
+    pub(in crate::cli) fn has_input_within(&mut self, time: Duration) -> io::Result<bool> {
         let Some(socket) = self.socket.as_ref().filter(|_| self.stream.buffer().is_empty()) else {
             return Ok(true);
         };
@@ -70,7 +70,7 @@ impl Connection {
     }
 
     /// The next line, without its ending.
-    pub(super) fn line(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
+    pub(in crate::cli) fn line(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
         let read = self.stream.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line);
         read.map_err(

@@ -9,7 +9,8 @@ use std::io;
 
 use percent_encoding::percent_decode_str;
 
-pub(super) use tls::TlsFlags;
+pub(in crate::cli) use redis::{Login, Reply, Server};
+pub(in crate::cli) use tls::TlsFlags;
 
 use super::check::Counts;
 use super::databases::Databases;
@@ -19,7 +20,7 @@ use crate::cli::data::json_lines::Values;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::printable_cut;
 use connection::Connection;
-use redis::{Login, Redis};
+use redis::Redis;
 
 /// The variable from which `redis-cli` takes a password too.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";

@@ -15,7 +15,7 @@ use crate::cli::settings::home;
 
 /// The flags for `rediss://`.
 #[derive(Args, Debug, Default)]
-pub(in crate::cli::import) struct TlsFlags {
+pub(in crate::cli) struct TlsFlags {
     /// CAs to trust for `rediss://`, in PEM [default: those of the system]
     #[arg(long = "from-ca-file", value_name = "FILE", requires = "from")]
     #[arg(value_parser = home::parser())]
@@ -31,6 +31,11 @@ pub(in crate::cli::import) struct TlsFlags {
 }
 
 impl TlsFlags {
+    /// The settings of a client that trusts only the CAs in this file.
+    pub(in crate::cli) fn trusting(file: &Path) -> Result<Arc<ClientConfig>, Failure> {
+        Self { authorities: Some(file.to_owned()), ..Self::default() }.config()
+    }
+
     pub(in crate::cli::import) fn is_given(&self) -> bool {
         self.authorities.is_some() || self.certificate.is_some()
     }

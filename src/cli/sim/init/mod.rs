@@ -1,22 +1,33 @@
-//! `sim init`: describes a running cluster as a scenario. It asks only for STATUS and BUCKETS, and
-//! copies no address, credential, key or value.
+//! `sim init`: describes a running cluster as a scenario, which has no address, credential, key or
+//! value. On request it records the traffic and measures its keys, into files beside the scenario.
+
+mod measure;
+mod record;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Write as _;
-use std::path::PathBuf;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use peerage_client::Call;
 use peerage_core::ordering::OrderBy;
-use peerage_sim::rehearsal::Rehearsal;
+use peerage_sim::rehearsal::{Rehearsal, keys};
 use serde_json::Value;
 
 use super::files;
 use super::run::print;
+use crate::cli::admin::token;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
+use crate::cli::import::remote::{Login, Server, TlsFlags};
+use crate::cli::output::text::counted;
 
+/// The permissions of the scenario, and of the files that name keys.
+const PUBLIC: u32 = 0o666;
+const PRIVATE: u32 = 0o600;
 /// The settings of a bucket that a scenario takes as they are.
 const POLICY: [&str; 11] = [
     "name",
@@ -51,58 +62,197 @@ const EXAMPLES: &str = r#"
 The scenario has the cluster's nodes, zones, sites, replication factors, latencies and bucket
 policies. It has no address, secret, key or value.
 
+--record needs the admin role. Beside mine.toml it writes mine.traffic, with the commands that all
+nodes received, and mine.keys, with the types and sizes of their keys. Values, members, messages and
+the text arguments of scripts are masked. Keys, fields, channels, patterns, scores, coordinates,
+scripts and other numbers are not. A recording ends early at 200,000 commands or 32 MiB.
+
 Examples:
   peerage sim init --addr 127.0.0.1:6379 mine.toml
+  peerage sim init --record 30s mine.toml                 with its traffic and keys
   peerage sim init --traffic monitor.txt > mine.toml      with a recording as its workload")]
 #[command(mut_arg("bucket", |it| it.hide(true)), mut_arg("output", |it| it.hide(true)))]
 pub(super) struct Init {
     /// The file to write, which must not exist [default: stdout]
     file: Option<PathBuf>,
-    /// Let the scenario replay this saved output of `redis-cli monitor`
+    /// Let the scenario replay this saved output of `redis-cli monitor`; may be repeated
     #[arg(long, value_name = "FILE")]
-    traffic: Option<PathBuf>,
+    traffic: Vec<PathBuf>,
+    /// Look up the types and sizes of that traffic's keys in the cluster, as --record does
+    #[arg(long, requires_all = ["traffic", "file"])]
+    measure_keys: bool,
+    /// Record the cluster's traffic for this time, such as 30s
+    #[arg(long, value_name = "TIME", value_parser = recording_time)]
+    #[arg(requires = "file", conflicts_with = "traffic")]
+    record: Option<Duration>,
+    /// Record the real values, for scripts and merge rules that parse them
+    #[arg(long, requires = "record")]
+    keep_values: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
 
 impl Init {
     pub(super) fn run(&self) -> Result<(), Failure> {
+        let [traffic_file, keys_file] = self.side_files()?;
         let mut client = self.client.outside_buckets().client()?;
         let mut ask = |command| {
             let text = client.call(&Call::read(command))?.to_json();
             serde_json::from_str::<Value>(&text).map_err(|it| Failure::unreadable(it.to_string()))
         };
-        let mut lines = cluster(&ask("STATUS")?);
+        let status = ask("STATUS")?;
+        let mut lines = cluster(&status);
         lines.extend(items(&ask("BUCKETS")?["buckets"]).flat_map(bucket));
-        if let Some(path) = &self.traffic {
-            files::load(None, Some(path))?;
-            let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-            lines.push(format!("\n[traffic]\nfile = {}", Value::from(path.to_string_lossy())));
-        }
+        let beside =
+            |path: &Path| Value::from(path.file_name().unwrap_or_default().to_string_lossy());
+        let absolute = |path: &PathBuf| {
+            Value::from(
+                std::path::absolute(path).unwrap_or_else(|_| path.clone()).to_string_lossy(),
+            )
+        };
+        let traffic = match self.traffic.as_slice() {
+            [] => traffic_file.as_deref().map(beside),
+            [path] => Some(absolute(path)),
+            paths => Some(paths.iter().map(absolute).collect()),
+        };
+        lines.extend(traffic.map(|it| format!("\n[traffic]\nfile = {it}")));
+        lines.extend(keys_file.as_deref().map(|it| format!("keys = {}", beside(it))));
         // JSON strings are TOML strings, except for this character.
         let text = format!("{}\n{EXAMPLES}", lines.join("\n")).replace('\u{7f}', "\\u007f");
-        if let Err(errors) = Rehearsal::from_toml(&text) {
+        let mut rehearsal = Rehearsal::from_toml(&text).map_err(|errors| {
             let line = text.lines().nth(errors[0].line - 1).unwrap_or_default();
-            return Err(Failure::Failed(format!(
+            Failure::Failed(format!(
                 "the simulator cannot model this cluster, so nothing was written: `{line}`: {}",
                 errors[0].text
-            )));
+            ))
+        })?;
+        let members = self.members(&status);
+        if let Some((path, time)) = traffic_file.zip(self.record) {
+            self.write_traffic(&path, &members, time)?;
+            files::add_traffic(&mut rehearsal, &[path])?;
+        } else if !self.traffic.is_empty() {
+            files::add_traffic(&mut rehearsal, &self.traffic)?;
         }
-        let Some(path) = &self.file else { return print(&text) };
-        File::create_new(path)
-            .and_then(|mut file| file.write_all(text.as_bytes()))
-            .map_err(|error| Failure::Usage(format!("cannot write {}: {error}", path.display())))
+        if let Some(path) = keys_file {
+            self.write_keys(&path, &members, &rehearsal)?;
+        }
+        self.file.as_ref().map_or_else(|| print(&text), |path| create(path, &text, PUBLIC))
     }
+
+    /// The files for the traffic and the keys. All files are tried now, not after a long recording.
+    fn side_files(&self) -> Result<[Option<PathBuf>; 2], Failure> {
+        let records = self.record.is_some();
+        let Some(file) = self.file.as_ref().filter(|_| records || self.measure_keys) else {
+            return Ok([None, None]);
+        };
+        let paths =
+            [records.then(|| file.with_extension("traffic")), Some(file.with_extension("keys"))];
+        if paths.contains(&self.file) {
+            return Err(Failure::Usage("give the scenario a name such as mine.toml".into()));
+        }
+        for path in std::iter::once(file).chain(paths.iter().flatten()) {
+            create(path, "", PRIVATE)?;
+            std::fs::remove_file(path).map_err(|error| unwritable(path, &error))?;
+        }
+        Ok(paths)
+    }
+
+    fn members(&self, status: &Value) -> Vec<record::Member> {
+        let addr = |member: &Value| match self.client.addr.as_slice() {
+            // A single node may not know the address at which its clients reach it.
+            [given] if items(&status["members"]).count() == 1 => Some(given.clone()),
+            _ if member["reachable"] == true => member["client_addr"].as_str().map(String::from),
+            _ => None,
+        };
+        let ((owners, standbys), mut members) = (owners_and_standbys(status), Vec::new());
+        for (prefix, group) in [("n", owners), ("standby", standbys)] {
+            for (index, member) in group.into_iter().enumerate() {
+                members.push((format!("{prefix}{}", index + 1), addr(member)));
+            }
+        }
+        members
+    }
+
+    fn login(&self) -> Result<Login, Failure> {
+        let password = token::to_show(self.client.token_file.as_deref())?.map(String::into_bytes);
+        let tls = self.client.tls_ca_file.as_deref().map(TlsFlags::trusting).transpose()?;
+        Ok(Login { user: None, password, tls })
+    }
+
+    fn write_traffic(
+        &self,
+        path: &Path,
+        members: &[record::Member],
+        time: Duration,
+    ) -> Result<(), Failure> {
+        let recording = record::record(members, &self.login()?, time, self.keep_values)?;
+        let commands = recording.commands();
+        if commands == 0 {
+            return Err(Failure::Failed("no client sent a command, so nothing was written".into()));
+        }
+        create(path, &recording.into_text(), PRIVATE)?;
+        eprintln!("wrote {} to {}", counted(commands, "command"), path.display());
+        Ok(())
+    }
+
+    fn write_keys(
+        &self,
+        path: &Path,
+        members: &[record::Member],
+        rehearsal: &Rehearsal,
+    ) -> Result<(), Failure> {
+        let (login, needed, mut shapes) = (self.login()?, rehearsal.needed_keys(), Vec::new());
+        let mut addrs =
+            self.client.addr.iter().chain(members.iter().filter_map(|it| it.1.as_ref()));
+        if let Some(mut server) = addrs.find_map(|addr| Server::open(addr, &login).ok())
+            && let Err(error) = measure::measure(&mut server, &needed, &mut shapes)
+        {
+            eprintln!("warning: {error}");
+        }
+        let unread = needed.values().map(Vec::len).sum::<usize>() - shapes.len();
+        if unread > 0 {
+            eprintln!("warning: {} could not be measured", counted(unread, "key"));
+        }
+        let lines: Vec<String> = shapes.iter().map(ToString::to_string).collect();
+        create(path, &format!("{}\n{}\n", keys::HEADER, lines.join("\n")), PRIVATE)?;
+        let absent = shapes.iter().filter(|it| !it.exists()).count();
+        eprintln!(
+            "wrote {} to {}, {absent} of them absent",
+            counted(shapes.len(), "key"),
+            path.display()
+        );
+        Ok(())
+    }
+}
+
+fn recording_time(text: &str) -> Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text).ok();
+    time.filter(|it| (1..=1_800).contains(&it.as_secs())).ok_or("expected 1s to 30m, such as 30s")
+}
+
+fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+    let file = File::options().write(true).create_new(true).mode(mode).open(path);
+    file.and_then(|mut it| it.write_all(text.as_bytes())).map_err(|error| unwritable(path, &error))
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::Usage(format!("cannot write {}: {error}", path.display()))
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
     list.as_array().into_iter().flatten()
 }
 
-fn cluster(status: &Value) -> Vec<String> {
+/// The members that store data, in the order of the scenario's nodes, and the others.
+fn owners_and_standbys(status: &Value) -> (Vec<&Value>, Vec<&Value>) {
     let (mut members, standbys): (Vec<_>, Vec<_>) =
         items(&status["members"]).partition(|it| it["partitions"] != 0);
     members.order_by_key(|it| (it["site"].as_str(), it["name"].as_str().map(|it| (it.len(), it))));
+    (members, standbys)
+}
+
+fn cluster(status: &Value) -> Vec<String> {
+    let (members, standbys) = owners_and_standbys(status);
     let mut lines = vec![String::from("name = \"my cluster\""), String::from("duration = \"60s\"")];
     lines.push(format!("nodes = {}", members.len()));
     let (mut sites, mut zones) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());

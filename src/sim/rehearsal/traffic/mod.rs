@@ -4,41 +4,35 @@
 //! script runs from its source if the recording has that anywhere. Otherwise a script that repeats
 //! its recorded calls takes its place.
 //!
-//! A recording may have 64 MiB and one hour, and its last line may be cut short. Absolute expiry
-//! times are moved, except in the arguments of a script that runs from its source. `AUTH` is left
-//! out.
+//! All recordings together may have 64 MiB and span one hour. Absolute expiry times are moved,
+//! except in the arguments of a script that runs from its source. Credentials are left out.
+
+mod lines;
+mod masking;
+pub(super) mod recording;
+mod stand_ins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use peerage_core::hash::BucketId;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::Rehearsal;
 use super::words::{self, Words};
 use super::workload::{Origin, Request, Workload};
 use crate::{ParseError, Place};
+use lines::{ClientId, Line};
 
 const CUT_TRANSACTIONS: &str = "transactions that the recording has only in part, left out";
-const ERRORS_MAX: usize = 10;
 const SPAN_US_MAX: u64 = 3_600_000_000;
-const FORMAT: &str = "expected the output of `redis-cli monitor`, such as \
-                      1700000000.123456 [0 127.0.0.1:50000] \"GET\" \"key\"";
 /// Runs the calls in its arguments, each of which follows its number of words.
 const REPEAT_CALLS: &str = "local at = 1 while at <= #ARGV do local last = at + ARGV[at] \
                             redis.call(unpack(ARGV, at + 1, last)) at = last + 1 end";
 
-/// One recorded command.
-#[derive(Debug)]
-struct Line<'t> {
-    number: usize,
-    unix_us: u64,
-    database: u8,
-    client: &'t str,
-    words: Words,
-    /// What it called, if it is a script.
-    calls: Vec<Words>,
-}
+/// The index of a recording, and its errors.
+type TrafficErrors = (usize, Vec<ParseError>);
 
 /// Turns lines into requests.
 #[derive(Debug, Default)]
@@ -47,30 +41,38 @@ struct Replay<'t> {
     /// The nodes of each site that takes traffic.
     groups: Vec<Vec<Place>>,
     sources: BTreeMap<Vec<u8>, Bytes>,
-    origins: BTreeMap<(usize, u8), Arc<Origin>>,
+    /// The command that chooses each database and named bucket.
+    choices: BTreeMap<u32, Words>,
+    origins: BTreeMap<(usize, u32), Arc<Origin>>,
     /// The transaction that each client has begun.
-    transactions: BTreeMap<&'t str, Vec<Words>>,
+    transactions: BTreeMap<ClientId<'t>, Vec<Words>>,
     /// How often each remark applies.
     remarks: BTreeMap<&'static str, usize>,
 }
 
 impl Rehearsal {
     /// Adds recorded traffic from the start of the run on, and lengthens the run if it is shorter.
-    pub fn add_traffic(&mut self, text: &str) -> Result<(), Vec<ParseError>> {
-        let groups = self.nodes_by_site(&self.traffic_via);
+    pub fn add_traffic(&mut self, texts: &[String]) -> Result<(), TrafficErrors> {
+        let groups = self.nodes_by_site(&self.traffic.via);
         let workload = Arc::make_mut(&mut self.workload);
-        let lines = read_lines(text, &mut workload.notes)?;
+        let lines = lines::read(texts, &mut workload.notes)?;
         let sources = lines.iter().filter_map(|line| source(&line.words)).collect();
         let mut replay =
             Replay { start_us: lines[0].unix_us, groups, sources, ..Replay::default() };
+        for number in 0..16_u32 {
+            replay.choices.insert(number, words::of(&["SELECT", &number.to_string()]));
+        }
+        for name in self.cluster.bucket_changes.iter().filter_map(|it| it.1["bucket"].as_str()) {
+            let choice = replay.choices.entry(BucketId::named(name).0);
+            choice.or_insert_with(|| words::of(&["KV.BUCKET", name]));
+        }
         let mut at_us = 0;
         for line in lines {
-            // The clock of the server may have been set back.
-            at_us = line.unix_us.saturating_sub(replay.start_us).max(at_us);
-            let number = line.number;
+            at_us = line.unix_us - replay.start_us;
+            let (file, number) = (line.file, line.number);
             replay
                 .add(workload, line, at_us)
-                .map_err(|text| vec![ParseError { line: number, text }])?;
+                .map_err(|text| (file, vec![ParseError { line: number, text }]))?;
         }
         for _ in 0..replay.transactions.len() {
             replay.remark(CUT_TRANSACTIONS);
@@ -98,17 +100,44 @@ impl<'t> Replay<'t> {
         *self.remarks.entry(text).or_default() += 1;
     }
 
+    /// The line as it is replayed, unless it is left out.
+    fn admit(&mut self, mut line: Line<'t>) -> Option<Line<'t>> {
+        if words::is(&line.words, "FUNCTION") && !self.choices.contains_key(&line.database) {
+            // Peerage shows the bucket in which it keeps the libraries.
+            line.database = 0;
+        }
+        let is_redacted = line.words.get(1).is_some_and(|it| it == "(redacted)");
+        if words::is(&line.words, "AUTH MONITOR") {
+            self.remark("AUTH and MONITOR commands, left out");
+            return None;
+        } else if is_redacted && words::is(&line.words, "HELLO KV.SESSION") {
+            self.remark("HELLO and KV.SESSION commands with hidden arguments, left out");
+            return None;
+        } else if !self.choices.contains_key(&line.database) {
+            self.remark("warning: commands in buckets that the scenario lacks, left out");
+            return None;
+        } else if stand_ins::is_needed(&line.words) {
+            let Some(words) = stand_ins::of(&line.words) else {
+                self.remark("JSON and HTTP requests such as STATUS, SCAN and SEARCH, left out");
+                return None;
+            };
+            self.remark(
+                "warning: JSON and HTTP requests, replayed without values, conditions and levels",
+            );
+            line.words = words;
+        }
+        Some(line)
+    }
+
     fn add(&mut self, workload: &mut Workload, line: Line<'t>, at_us: u64) -> Result<(), String> {
-        let Line { client, database, mut words, calls, .. } = line;
         if at_us > SPAN_US_MAX {
             return Err(String::from(
-                "a recording may span at most one hour; cut it before this line",
+                "this line is more than an hour after the earliest; recordings may span one hour",
             ));
         }
-        if words::is(&words, "AUTH MONITOR") {
-            self.remark("AUTH and MONITOR commands, left out");
+        let Some(Line { client, database, mut words, calls, .. }) = self.admit(line) else {
             return Ok(());
-        }
+        };
         let name = words::name(&words);
         if name == "HELLO" {
             // The rest holds credentials.
@@ -117,7 +146,7 @@ impl<'t> Replay<'t> {
             self.inline_script(&mut words, calls);
         }
         let ends = words::is(&words, "EXEC DISCARD");
-        let begun = self.transactions.remove(client);
+        let begun = self.transactions.remove(&client);
         if ends && begun.is_none() || name == "MULTI" && begun.is_some() {
             self.remark(CUT_TRANSACTIONS);
         }
@@ -139,10 +168,11 @@ impl<'t> Replay<'t> {
     fn origin(
         &mut self,
         workload: &mut Workload,
-        client: &str,
-        database: u8,
+        (server, name): ClientId<'_>,
+        database: u32,
         command: &Words,
     ) -> Arc<Origin> {
+        let client = if server == 0 { name.to_owned() } else { format!("{name} #{}", server + 1) };
         // All connections to a Unix socket have one name. One that waits must not stall the rest.
         let sender = match client.starts_with("unix:") {
             true if words::blocks(command) => workload.sender(&format!("{client} blocked"), true),
@@ -156,8 +186,8 @@ impl<'t> Replay<'t> {
         Arc::clone(self.origins.entry((sender, database)).or_insert_with(|| {
             Arc::new(Origin {
                 sender,
-                via: self.groups[sender % self.groups.len()].clone(),
-                setup: vec![words::of(&["SELECT", &database.to_string()])],
+                via: nodes_of(&self.groups, sender, name),
+                setup: vec![self.choices[&database].clone()],
                 recorded_ms: Some(self.start_us / 1_000),
                 ..Origin::default()
             })
@@ -171,7 +201,11 @@ impl<'t> Replay<'t> {
             words[1] = source.clone();
             return;
         }
-        self.remark("scripts without a source in the recording, replayed as the calls they made");
+        self.remark(if calls.is_empty() {
+            "warning: scripts with no source or calls in the recording, replayed as empty scripts"
+        } else {
+            "scripts without a source in the recording, replayed as the calls they made"
+        });
         words[1] = REPEAT_CALLS.into();
         words.truncate(words::number::<usize>(&words[2]).unwrap_or(0).saturating_add(3));
         for call in calls {
@@ -179,6 +213,20 @@ impl<'t> Replay<'t> {
             words.extend(call);
         }
     }
+}
+
+/// The nodes that a client may use. One with a name such as `n2/17` prefers that node.
+fn nodes_of(groups: &[Vec<Place>], sender: usize, name: &str) -> Vec<Place> {
+    let node = name.split_once('/').and_then(|it| it.0.strip_prefix('n')?.parse::<usize>().ok());
+    for group in groups {
+        if let Some(index) = group.iter().position(|place| Some(place + 1) == node) {
+            // A sender begins at the position that its index gives.
+            let mut nodes = group.clone();
+            nodes.swap(index, sender % group.len());
+            return nodes;
+        }
+    }
+    groups[sender % groups.len()].clone()
 }
 
 /// Moves the absolute expiry times of a recorded command, or of the calls that it repeats.
@@ -209,79 +257,4 @@ fn source(words: &Words) -> Option<(Vec<u8>, Bytes)> {
         sum.as_ref().iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect(),
         source.clone(),
     ))
-}
-
-/// The commands that clients sent; there is at least one.
-fn read_lines<'t>(
-    text: &'t str,
-    notes: &mut Vec<String>,
-) -> Result<Vec<Line<'t>>, Vec<ParseError>> {
-    let (mut lines, mut errors) = (Vec::<Line<'_>>::new(), Vec::new());
-    // The index of each client's last line.
-    let mut last = BTreeMap::new();
-    let end = if text.contains('\n') { '\n' } else { '\r' };
-    for (whole, number) in text.split_inclusive(end).zip(1..) {
-        let text = whole.trim().trim_start_matches('+').trim_end_matches("^C");
-        if ["", "OK"].contains(&text) || text.starts_with('#') || text.starts_with("Error: ") {
-            continue;
-        }
-        let is_cut = !whole.ends_with(end) && !lines.is_empty();
-        match parse(text, number) {
-            parsed
-                if is_cut
-                    && !parsed.as_ref().is_ok_and(|it| words::has_its_arguments(&it.words)) =>
-            {
-                notes
-                    .push(format!("line {number} of the recording is cut short, and was left out"));
-            }
-            Ok(line) if line.client == "lua" => {
-                if let Some(script) = lines.last_mut() {
-                    script.calls.push(line.words);
-                }
-            }
-            Ok(line) => {
-                if let Some(index) = last.insert(line.client, lines.len())
-                    && got_noscript(&lines[index], &line)
-                {
-                    lines[index].words.clear();
-                }
-                lines.push(line);
-            }
-            Err(text) => errors.push(ParseError { line: number, text }),
-        }
-        if errors.len() == ERRORS_MAX {
-            break;
-        }
-    }
-    lines.retain(|line| !line.words.is_empty());
-    if lines.is_empty() && errors.is_empty() {
-        errors.push(ParseError { line: 1, text: format!("there is no command; {FORMAT}") });
-    }
-    if errors.is_empty() { Ok(lines) } else { Err(errors) }
-}
-
-/// Whether a script did not run, as the next command of its client shows by sending the source.
-fn got_noscript(line: &Line<'_>, next: &Line<'_>) -> bool {
-    words::is(&line.words, "EVALSHA EVALSHA_RO")
-        && line.calls.is_empty()
-        && source(&next.words)
-            .zip(line.words.get(1))
-            .is_some_and(|((sum, _), it)| it.eq_ignore_ascii_case(&sum))
-}
-
-fn parse(text: &str, number: usize) -> Result<Line<'_>, String> {
-    let head = || {
-        let (time, rest) = text.split_once('[')?;
-        let (seconds, micros) = time.trim_end().split_once('.').filter(|it| it.1.len() == 6)?;
-        let unix_us = format!("{seconds}{micros}").parse::<u64>().ok()?;
-        let (place, command) = rest.split_at(rest.find('"')?);
-        let (database, client) =
-            place.trim_end().strip_suffix(']')?.split_once(char::is_whitespace)?;
-        Some((unix_us, database.parse::<u32>().ok()?, client.trim(), command))
-    };
-    let (unix_us, database, client, command) = head().ok_or(FORMAT)?;
-    let Ok(database @ 0..16) = u8::try_from(database) else {
-        return Err(format!("there is no database {database}; Peerage has 0 to 15"));
-    };
-    Ok(Line { number, unix_us, database, client, words: words::split(command)?, calls: Vec::new() })
 }

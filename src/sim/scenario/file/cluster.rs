@@ -27,7 +27,7 @@ fn is_built_in(name: &str) -> bool {
 }
 
 impl Cluster {
-    pub(super) fn has_bucket(&self, name: &str) -> bool {
+    pub(crate) fn has_bucket(&self, name: &str) -> bool {
         is_built_in(name) || self.lists(name)
     }
 

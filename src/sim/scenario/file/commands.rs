@@ -13,12 +13,19 @@
 //! * `client`: a name; its steps share one connection and wait for each other. Without one, the
 //!   step has a pool of 512.
 //! * `database` or `bucket`, and `level`: those of the connection.
-//! * `expect`: `"ok"`, `"refused"`, `"unknown"`, `"error"`, or a list of them.
+//! * `expect`: `"ok"`, `"refused"`, `"unknown"`, `"error"`, `"aborted"`, or a list of them.
 //! * `reply`: the exact reply: a string, an integer, `false` for nil, or a list.
 //! * `error`: how the error begins.
 //!
-//! The table `[traffic]` replays the saved output of `redis-cli monitor`. It takes `file`, relative
-//! to the scenario, and `via`.
+//! The table `[traffic]` replays the saved output of `redis-cli monitor`. Its paths are relative to
+//! the scenario. It takes:
+//!
+//! * `file`: a recording, or a list of them, which are merged by time.
+//! * `keys`: a file of the keys that exist at the start. Each line has a bucket, a key, its type,
+//!   its number of elements, their bytes in all, `yes` or `no` for a TTL, and a stream's consumer
+//!   groups. The types are those of `TYPE`, and `hyperloglog`. Up to 100,000 keys are scaled down
+//!   to 1 MiB each and 16 MiB in all, counting at least 64 bytes for an element.
+//! * `via`: the nodes that take the traffic.
 
 use std::sync::Arc;
 
@@ -177,7 +184,7 @@ fn choose(level: Consistency) -> Words {
 }
 
 /// The items of a list, or else the value itself.
-fn one_or_more<'t>(value: &'t Value<'t>) -> &'t [Value<'t>] {
+pub(super) fn one_or_more<'t>(value: &'t Value<'t>) -> &'t [Value<'t>] {
     value.get_ref().as_array().map_or(std::slice::from_ref(value), |items| items)
 }
 
@@ -262,7 +269,8 @@ fn expected<'t>(parser: &Parser<'t>, fields: &mut Fields<'t>) -> Vec<Expected> {
     let [verdicts, value, error] = given;
     let verdict = |value: &'t Value<'t>| {
         let found = Verdict::ALL.into_iter().find(|it| value.get_ref().as_str() == Some(it.name()));
-        let wrong = "`expect` takes ok, refused, unknown or error; give a value as `reply`";
+        let wrong =
+            "`expect` takes ok, refused, unknown, error or aborted; give a value as `reply`";
         parser.read(value.span().start, found.ok_or_else(|| wrong.into()))
     };
     let verdicts =

@@ -11,6 +11,7 @@ mod fields;
 mod literals;
 mod settings;
 mod sites;
+mod size;
 mod spans;
 mod steps;
 #[cfg(test)]
@@ -25,6 +26,9 @@ use toml::de::DeTable;
 use super::Scenario;
 use crate::rehearsal::Rehearsal;
 use fields::Parser;
+
+/// Of a longer file only the first syntax error is reported, because all might not fit into memory.
+const RECOVERED_BYTES_MAX: usize = 256 * 1024;
 
 /// An error in a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +52,15 @@ impl Rehearsal {
 
 /// Also returns the first line that a [`Scenario`] cannot hold.
 fn parse(text: &str) -> Result<(Rehearsal, Option<usize>), Vec<ParseError>> {
-    let (table, errors) = DeTable::parse_recoverable(text);
+    size::check(text).map_err(|error| vec![error])?;
+    let (table, errors) = if text.len() <= RECOVERED_BYTES_MAX {
+        DeTable::parse_recoverable(text)
+    } else {
+        match DeTable::parse(text) {
+            Ok(table) => (table, Vec::new()),
+            Err(error) => (toml::Spanned::new(0..0, DeTable::default()), vec![error]),
+        }
+    };
     let parser = Parser::new(text);
     for error in &errors {
         let at = error.span().map_or(0, |span| span.start);

@@ -87,7 +87,7 @@ use super::fields::{Fields, Parser, Value};
 use super::literals::TIME_US_MAX;
 use super::{ParseError, check, commands, literals, settings, sites, spans};
 use crate::rehearsal::workload::Workload;
-use crate::rehearsal::{Cluster, Rehearsal};
+use crate::rehearsal::{Cluster, Rehearsal, Traffic};
 use crate::scenario::sites::{Sites, level_for};
 use crate::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
@@ -179,7 +179,7 @@ pub(super) fn rehearsal<'t>(
     let mut rehearsal =
         Rehearsal::from(Scenario { name, options, clients: reader.clients, steps, expects });
     (rehearsal.cluster, rehearsal.workload) = (reader.cluster, reader.workload.into());
-    (rehearsal.traffic_file, rehearsal.traffic_via) = traffic.unwrap_or_default();
+    rehearsal.traffic = traffic.unwrap_or_default();
     let cause = first_need.map(|line| format!(", which line {line} needs")).unwrap_or_default();
     rehearsal.obstacles.extend(reader.obstacles.into_iter().map(|(at, what)| ParseError {
         line: parser.line(at),
@@ -303,18 +303,16 @@ impl Reader {
         reader
     }
 
-    /// The file and the nodes that `[traffic]` names.
-    fn traffic<'t>(
-        &mut self,
-        parser: &Parser<'t>,
-        value: &'t Value<'t>,
-    ) -> Option<(Option<String>, Vec<Place>)> {
+    /// The files and the nodes that `[traffic]` names.
+    fn traffic<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Traffic> {
         let mut fields = Fields::of(parser, "[traffic]", value)?;
         self.needs_redis.push(fields.at);
-        let file = fields.take("file").and_then(|it| parser.name(it)).map(String::from);
+        let files = fields.take("file").into_iter().flat_map(super::commands::one_or_more);
+        let files = files.filter_map(|it| parser.name(it)).map(String::from).collect();
+        let keys_file = fields.take("keys").and_then(|it| parser.name(it)).map(String::from);
         let via = self.via(parser, fields.take("via"));
         fields.end(parser);
-        Some((file, via))
+        Some(Traffic { files, keys_file, via })
     }
 
     fn list_clients<'t>(&mut self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) {

@@ -30,8 +30,7 @@ use crate::cli::import::databases::Databases;
 use crate::cli::import::sink::Sink;
 use cluster::Slots;
 use request::Step;
-pub(super) use server::Login;
-use server::{Reply, Server};
+pub(in crate::cli) use server::{Login, Reply, Server};
 
 /// Most keys that are read at a time.
 const PAGE_KEYS: usize = 1_000;

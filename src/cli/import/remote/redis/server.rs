@@ -27,16 +27,16 @@ const BUSY_ATTEMPTS_MAX: u32 = 120;
 
 /// What it takes to be let in.
 #[derive(Clone, Debug)]
-pub(in crate::cli::import) struct Login {
-    pub(in crate::cli::import) user: Option<Vec<u8>>,
-    pub(in crate::cli::import) password: Option<Vec<u8>>,
-    pub(in crate::cli::import) tls: Option<Arc<ClientConfig>>,
+pub(in crate::cli) struct Login {
+    pub(in crate::cli) user: Option<Vec<u8>>,
+    pub(in crate::cli) password: Option<Vec<u8>>,
+    pub(in crate::cli) tls: Option<Arc<ClientConfig>>,
 }
 
-pub(super) struct Server {
+pub(in crate::cli) struct Server {
     pub(super) addr: String,
     pub(super) login: Login,
-    pub(super) connection: Connection,
+    pub(in crate::cli) connection: Connection,
     /// Bytes of replies that were read.
     pub(super) position: u64,
     database: u64,
@@ -55,7 +55,7 @@ pub(super) enum Head {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(in crate::cli) enum Reply {
     Text(Vec<u8>),
     Error(Vec<u8>),
     Integer(i64),
@@ -80,7 +80,7 @@ impl Server {
     }
 
     /// Connects, and waits for a server that is busy.
-    pub(super) fn open(addr: &str, login: &Login) -> io::Result<Self> {
+    pub(in crate::cli) fn open(addr: &str, login: &Login) -> io::Result<Self> {
         repeat(addr, 0, |_| Self::connect(addr, login))
     }
 
@@ -155,18 +155,18 @@ impl Server {
         Ok(reply)
     }
 
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
+    pub(in crate::cli) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         self.send(words)?;
         self.reply()
     }
 
-    pub(super) fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
+    pub(in crate::cli) fn send(&mut self, words: &[&[u8]]) -> io::Result<()> {
         let mut command = Vec::new();
         put_command(&mut command, words);
         self.connection.send(&command)
     }
 
-    pub(super) fn reply(&mut self) -> io::Result<Reply> {
+    pub(in crate::cli) fn reply(&mut self) -> io::Result<Reply> {
         let mut room = REPLY_BYTES_MAX;
         self.nested_reply(0, &mut room)
     }
@@ -242,11 +242,11 @@ impl Server {
 }
 
 impl Reply {
-    pub(super) fn text(self) -> io::Result<Vec<u8>> {
+    pub(in crate::cli) fn text(self) -> io::Result<Vec<u8>> {
         if let Self::Text(text) = self { Ok(text) } else { Err(self.into_error()) }
     }
 
-    pub(super) fn array(self) -> io::Result<Vec<Self>> {
+    pub(in crate::cli) fn array(self) -> io::Result<Vec<Self>> {
         if let Self::Array(items) = self { Ok(items) } else { Err(self.into_error()) }
     }
 
@@ -256,13 +256,13 @@ impl Reply {
     }
 
     /// An integer that is not negative.
-    pub(super) fn size(&self) -> io::Result<usize> {
+    pub(in crate::cli) fn size(&self) -> io::Result<usize> {
         let Self::Integer(number) = self else { return Err(not_redis()) };
         usize::try_from(*number).map_err(|_negative| not_redis())
     }
 
     /// A value in an array of names and values.
-    pub(super) fn field<'a>(pairs: &'a [Self], name: &str) -> Option<&'a Self> {
+    pub(in crate::cli) fn field<'a>(pairs: &'a [Self], name: &str) -> Option<&'a Self> {
         let is_named = |pair: &&[Self]| matches!(&pair[0], Self::Text(it) if it == name.as_bytes());
         pairs.chunks(2).find(is_named)?.get(1)
     }
