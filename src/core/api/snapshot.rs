@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Download;
+use super::collection::paged::PageId;
 use crate::hash::{BucketId, Key};
 
 /// A request that opens, reads or closes a snapshot.
@@ -35,11 +36,20 @@ pub(crate) enum SnapshotAction {
     Join {
         cut: u64,
     },
+    /// Reads one page of a collection as it is stored. It needs feature level 5.
+    Page {
+        id: u64,
+        page: PageId,
+    },
 }
 
 impl SnapshotRequest {
     pub(crate) fn feature_level(&self) -> u32 {
-        if matches!(self.action, SnapshotAction::Join { .. }) { 5 } else { 4 }
+        if matches!(self.action, SnapshotAction::Join { .. } | SnapshotAction::Page { .. }) {
+            5
+        } else {
+            4
+        }
     }
 }
 
@@ -57,4 +67,6 @@ pub(crate) enum CutStep {
     Confirm(u64),
     /// Whether no key of a bucket has changed since.
     Unchanged(BucketId),
+    /// What a change feed must deliver to reach the cut (`shard/features/changes/barrier.rs`).
+    Barrier,
 }

@@ -28,7 +28,7 @@ pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
 pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
-pub use features::changes::{resetting_cursor, summarize_cursor};
+pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;

@@ -43,6 +43,7 @@ mod write;
 use core::net::SocketAddr;
 use std::sync::Arc;
 
+pub use crate::shard::FeedBarrier;
 use bytes::BytesMut;
 pub use status::conditions::{Condition, Conditions};
 pub use status::gauges::{Gauges, GaugesExt, Process};

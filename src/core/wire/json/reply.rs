@@ -48,7 +48,7 @@ pub(in crate::wire) struct Answer {
     body: Body,
     base64: bool,
     debug: bool,
-    /// The size above which it shows only the size of a paged collection.
+    /// The size above which it shows only the size of a paged collection; 0 adds the head.
     pub(super) whole_bytes_max: usize,
     /// The session token, if the client uses a session.
     pub(in crate::wire) session: Option<Box<SessionToken>>,
@@ -182,7 +182,8 @@ pub(in crate::wire) fn encode(
         facts.debug_writes.fetch_add(1, Ordering::Relaxed);
     }
     let in_session = answer.session.map(|session| URL_SAFE_NO_PAD.encode(session.encode()));
-    let mut writer = Writer { out, base64: answer.base64, debug_ignored, in_session };
+    let shows_heads = answer.whole_bytes_max == 0;
+    let mut writer = Writer { out, base64: answer.base64, debug_ignored, shows_heads, in_session };
     match replies {
         Replies::None => writer.immediate(answer.body, facts),
         Replies::One(reply) => writer.one(answer.body, *reply, session, facts),
@@ -195,7 +196,8 @@ pub(in crate::wire) fn encode(
 
 /// Appends an error line that does not belong to a particular call.
 pub(in crate::wire) fn put_refusal(fault: &Fault, out: &mut BytesMut) {
-    Writer { out, base64: false, debug_ignored: false, in_session: None }.fault(fault);
+    Writer { out, base64: false, debug_ignored: false, shows_heads: false, in_session: None }
+        .fault(fault);
     out.extend_from_slice(b"\n");
 }
 
@@ -203,6 +205,7 @@ struct Writer<'a> {
     out: &'a mut BytesMut,
     base64: bool,
     debug_ignored: bool,
+    shows_heads: bool,
     /// The updated session token, encoded.
     in_session: Option<String>,
 }

@@ -41,7 +41,7 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 28] = [
+const READS: [&str; 30] = [
     "GET",
     "CHANGES",
     "GET_PART",
@@ -54,6 +54,8 @@ const READS: [&str; 28] = [
     "SNAPSHOT_ALIGN",
     "SNAPSHOT_CONFIRM",
     "SNAPSHOT_UNCHANGED",
+    "SNAPSHOT_BARRIER",
+    "SNAPSHOT_PAGE",
     "LEDGER",
     "LEDGER_COUNT",
     "TTL",
@@ -232,8 +234,10 @@ impl<'a> Parser<'a> {
             "GET" => self.get(),
             "GET_PART" => self.get_part(),
             "SNAPSHOT_KEY" | "SNAPSHOT_PARTITION" | "SNAPSHOT_CHANGES" | "SNAPSHOT_PART"
-            | "SNAPSHOT_CLOSE" | "SNAPSHOT_JOIN" => self.snapshot(command),
-            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" => self.cut(command),
+            | "SNAPSHOT_CLOSE" | "SNAPSHOT_JOIN" | "SNAPSHOT_PAGE" => self.snapshot(command),
+            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" | "SNAPSHOT_BARRIER" => {
+                self.cut(command)
+            }
             "LEDGER" => self.ledger(),
             "LEDGER_COUNT" => self.ledger_count(),
             "SET_PART" => self.set_part(),
@@ -709,9 +713,15 @@ impl<'a> Parser<'a> {
     fn answer(&self, body: Body) -> Result<call::Answer, Fault> {
         let debug = self.fields.flag(Field::Debug)?;
         let is_feed = matches!(body, Body::Changes);
+        let wants_heads = matches!(body, Body::Changes | Body::FormerValues)
+            && self.fields.raw(Field::Summarize) == Some(r#""head""#);
         let mut answer = Answer::new(body, self.base64, debug).in_session(self.witnessed.clone());
         // An older client may have a field of this name, with any value.
-        if is_feed || self.fields.raw(Field::Summarize) == Some("true") && answer.may_summarize() {
+        if wants_heads {
+            answer.whole_bytes_max = 0;
+        } else if is_feed
+            || self.fields.raw(Field::Summarize) == Some("true") && answer.may_summarize()
+        {
             answer.whole_bytes_max = self.value_bytes_max.min(SUMMARY_THRESHOLD_BYTES);
         }
         Ok(call::Answer::Json(Box::new(answer)))

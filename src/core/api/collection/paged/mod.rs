@@ -16,6 +16,7 @@
 //! | `read_ahead` | asking for the cold pages that a walk will need |
 //! | `salvage` | reading what is left of broken trees |
 //! | `excerpt` | the part that search reads |
+//! | `copy` | the pages that a continuous backup keeps |
 //! | `stale_names` | what a large removal leaves in a sorted set |
 //! | `travel` | the pages that a transaction across partitions fetches and writes |
 //! | `head`, `page`, `patch` | the stored forms |
@@ -23,6 +24,7 @@
 
 mod buffer;
 mod changes;
+mod copy;
 mod excerpt;
 mod head;
 mod loaded;
@@ -44,6 +46,7 @@ use smallvec::SmallVec;
 
 use super::trees::TREES_MAX;
 use super::{Kind, Pair, Tree};
+pub use copy::{PageVersion, part_of_copy};
 pub(crate) use head::{Changes, Generation};
 pub use head::{Head, PageId};
 use loaded::{Loaded, LoadedPages, root};

@@ -57,6 +57,19 @@ impl Snapshots {
         }
         ids
     }
+
+    /// The last write that each snapshot of a cut includes.
+    pub(crate) fn last_writes(&self, cut: u64) -> Vec<(PartitionId, Dot)> {
+        let mut writes = Vec::new();
+        for (&partition, open) in &self.open {
+            for snapshot in open {
+                if matches!(&snapshot.extent, super::Extent::Cut(member) if member.cut == cut) {
+                    writes.extend(snapshot.position.map(|(last, _)| (partition, last)));
+                }
+            }
+        }
+        writes
+    }
 }
 
 impl Snapshot {
@@ -79,6 +92,7 @@ impl Snapshot {
             CutStep::Align(attempt) | CutStep::Confirm(attempt) => {
                 member.is_calm && attempt == member.attempt
             }
+            CutStep::Barrier => self.position.is_some(),
             CutStep::Unchanged(bucket) => {
                 self.former.as_ref().is_some_and(|it| it.order.iter().all(|it| it.bucket != bucket))
             }

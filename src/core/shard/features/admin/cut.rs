@@ -4,10 +4,11 @@
 use bytes::Bytes;
 
 use crate::api::transaction::{Broadcast, Notice};
-use crate::api::{Command, CutQuestion, Fault, Op, Request};
+use crate::api::{Command, CutQuestion, CutStep, Fault, Op, Request};
 use crate::redis::needs_level;
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
+use crate::shard::features::changes::FeedBarrier;
 use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::Origin;
 
@@ -31,6 +32,9 @@ pub(crate) fn begin(
     }
     cx.operations.pause.on_step(question.step, cx.now.mono);
     let ids = consensus.snapshots.answer(question).into_iter();
-    let names: Vec<Bytes> = ids.map(|id| id.to_string().into()).collect();
+    let mut names: Vec<Bytes> = ids.map(|id| id.to_string().into()).collect();
+    if question.step == CutStep::Barrier {
+        names.push(FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
+    }
     BroadcastOp::begin_with_names(cx, (redis, origin), broadcast, left_ms, &names)
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `cursor` | a consumer's position in each partition, and its encoding |
 //! | `summary` | a cursor of bounded length, for the ids of server-sent events |
+//! | `barrier` | whether a cursor has passed the writes of a majority, for backups |
 //! | `journal` | the recent changes of a shard, kept only while somebody watches |
 //! | `watchers` | the waiting requests that a shard wakes |
 //! | `replica` | answers for the partitions of one shard |
@@ -14,6 +15,7 @@
 //! never goes back to an older state unannounced, and only if it can name every change since. If no
 //! replica can, the partition is reset and sent again. Nothing is sent before it is durable.
 
+mod barrier;
 mod coordinator;
 mod cursor;
 mod journal;
@@ -30,6 +32,7 @@ use crate::hash::PartitionId;
 use crate::shard::calls::Context;
 use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll, Start};
 use crate::shard::protocol::{Seq, ShardId};
+pub use barrier::FeedBarrier;
 pub(crate) use coordinator::{ChangesOp, end_waits};
 pub(crate) use journal::Journal;
 use replica::PollOp;

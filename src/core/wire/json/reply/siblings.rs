@@ -2,11 +2,15 @@
 
 use std::borrow::Cow;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{Writer, is_text};
+use crate::api::collection::paged::Head;
 use crate::api::{Page, Read, collection};
 use crate::causality::Entry;
+use crate::wire::json::text::put_string;
 use crate::wire::shown::plain;
 
 /// What is stored under a key, as clients see it.
@@ -76,6 +80,10 @@ impl Writer<'_> {
         self.raw(r#""value":"#);
         self.bytes(value);
         self.kind(Some(entry));
+        if self.shows_heads && Head::of(entry).is_some() {
+            self.raw(r#","head":"#);
+            put_string(self.out, &STANDARD.encode(&entry.payload));
+        }
         if entry.expiry_ms != 0 {
             self.number("expires_ms", entry.expiry_ms);
         }

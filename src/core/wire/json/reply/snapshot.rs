@@ -1,8 +1,12 @@
 //! The newline-JSON replies about a snapshot.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::{Writer, is_text};
 use crate::api::Page;
 use crate::redis::{Evaluated, Value};
+use crate::shard::FeedBarrier;
 use crate::wire::json::text::put_string;
 
 impl Writer<'_> {
@@ -12,14 +16,22 @@ impl Writer<'_> {
         self.close();
     }
 
-    /// Lists the ids that a broadcast has collected.
+    /// Lists the ids and the reports that a broadcast has collected.
     pub(super) fn snapshots(&mut self, result: &Evaluated) {
         self.raw(r#"{"ok":true,"snapshots":["#);
-        let ids = if let [Value::Set(ids)] = result.answers() { &ids[..] } else { &[] };
-        for (index, id) in ids.iter().enumerate() {
-            let Value::Bulk(id) = id else { break };
+        let names = if let [Value::Set(names)] = result.answers() { &names[..] } else { &[] };
+        let names = names
+            .iter()
+            .filter_map(|name| if let Value::Bulk(name) = name { Some(&name[..]) } else { None });
+        let (reports, ids): (Vec<&[u8]>, Vec<&[u8]>) =
+            names.partition(|name| name.first() == Some(&FeedBarrier::REPORT_TAG));
+        for (index, id) in ids.into_iter().enumerate() {
             self.comma(index);
             put_string(self.out, &String::from_utf8_lossy(id));
+        }
+        for (index, report) in reports.into_iter().enumerate() {
+            self.raw(if index == 0 { r#"],"reports":["# } else { "," });
+            put_string(self.out, &STANDARD.encode(report));
         }
         self.raw("]");
         self.close();

@@ -26,11 +26,19 @@
 //! * `SNAPSHOT_CONFIRM`: with the same `cursor`, once that has listed all. If this lists all too,
 //!   they form a cut. Send each a `SNAPSHOT_CHANGES` before the scan, to wait for earlier writes.
 //! * `SNAPSHOT_UNCHANGED`: lists those in which no key of the bucket has changed.
+//!
+//! A continuous backup needs two more. It also sends `"summarize":"head"` with CHANGES and
+//! `SNAPSHOT_CHANGES`, which then give the stored `head` of each paged collection, in base64.
+//!
+//! * `SNAPSHOT_BARRIER`: lists the snapshots of a cut, and in `reports` what each shard has seen.
+//! * `SNAPSHOT_PAGE`: like `SNAPSHOT_PART`, for the stored page that `cursor` names.
 
 use super::{AccessExt, Parser, unknown_command};
+use crate::api::collection::paged::PageId;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, CutQuestion, CutStep, Fault, SnapshotAction, SnapshotRequest};
 use crate::wire::call::Call;
+use crate::wire::check;
 use crate::wire::json::fields::{Field, bad};
 use crate::wire::json::reply::Body;
 
@@ -50,6 +58,11 @@ impl Parser<'_> {
                 SnapshotAction::Part { id: self.snapshot_id()?, download: self.download()? },
                 Body::Part,
             ),
+            "SNAPSHOT_PAGE" => {
+                let page =
+                    PageId::decode(&self.download()?.cursor).ok_or_else(check::bad_cursor)?;
+                (SnapshotAction::Page { id: self.snapshot_id()?, page }, Body::Part)
+            }
             "SNAPSHOT_CLOSE" => (SnapshotAction::Close { id: self.snapshot_id()? }, Body::Snapshot),
             _ => return Err(unknown_command(command)),
         };
@@ -60,6 +73,7 @@ impl Parser<'_> {
         let step = match command {
             "SNAPSHOT_ALIGN" => CutStep::Align(self.fields.cursor()?),
             "SNAPSHOT_CONFIRM" => CutStep::Confirm(self.fields.cursor()?),
+            "SNAPSHOT_BARRIER" => CutStep::Barrier,
             _ => CutStep::Unchanged(self.bucket),
         };
         let notices = vec![Notice::Cut(CutQuestion { cut: self.snapshot_id()?, step })];

@@ -2,9 +2,10 @@
 
 use rand::RngExt as _;
 
-use crate::api::collection::paged::{Head, read_page};
-use crate::api::{Fault, Page, Reply, SnapshotAction, SnapshotRequest};
-use crate::hash::{BucketId, Token};
+use crate::api::collection::paged::{Head, Miss, PageId, StoredPage, read_page};
+use crate::api::{Fault, Page, Read, Reply, SnapshotAction, SnapshotRequest};
+use crate::causality::{Dot, Entry};
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::eval::Stop;
 use crate::shard::consensus::commands::{self, Workspace};
@@ -12,6 +13,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::consensus::snapshots::{self, Extent, Former, Member};
 use crate::shard::protocol::consensus::payload_bytes;
+use crate::time::Hlc;
 
 pub(super) fn run(
     env: &mut Env<'_, '_>,
@@ -40,12 +42,7 @@ pub(super) fn run(
             let kept = env.snapshots.former((partition, *id), key, now)?.objects.get(key);
             let has_changed = kept.is_some();
             let read = commands::show(workspace, kept.unwrap_or_else(|| workspace.original(key)));
-            let records = &mut |page| {
-                let former = env.snapshots.former((partition, *id), key, now).ok();
-                let kept = former.and_then(|it| it.pages.get(&page)).cloned();
-                kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
-            };
-            let source = &mut |page| read_page(records, page);
+            let source = &mut |page| former_page(env, pages, (*id, key), page);
             match commands::part_of(read, (source, workspace.page_bytes), download) {
                 // A page that anti-entropy has replaced first was not kept.
                 Err(Stop::Aborted(Fault::Damaged { .. })) if has_changed => {
@@ -54,11 +51,36 @@ pub(super) fn run(
                 part => Ok(commands::charge_part(workspace, part?)),
             }
         }
+        SnapshotAction::Page { id, page } => {
+            env.snapshots.former((partition, *id), key, now)?;
+            let found = match former_page(env, pages, (*id, key), *page) {
+                Err(Miss::Damaged) => None,
+                found => found?,
+            };
+            let entry = found.map(|it| Entry::register(Dot::default(), Hlc(0), it.bytes().clone()));
+            Ok(commands::charge_part(workspace, Read::of(entry.into_iter().collect(), None)))
+        }
         SnapshotAction::Close { id } => {
             env.snapshots.close(partition, *id);
             Ok(Reply::Count(*id))
         }
     }
+}
+
+/// A page as it was when the snapshot `id` was opened.
+fn former_page(
+    env: &mut Env<'_, '_>,
+    pages: &mut ColdPages,
+    (id, key): (u64, &Key),
+    page: PageId,
+) -> Result<Option<StoredPage>, Miss> {
+    let (partition, now) = (env.partition, env.now());
+    let records = &mut |page: PageId| {
+        let former = env.snapshots.former((partition, id), key, now).ok();
+        let kept = former.and_then(|it| it.pages.get(&page)).cloned();
+        kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
+    };
+    read_page(records, page)
 }
 
 fn open(env: &mut Env<'_, '_>, extent: Extent) -> Reply {

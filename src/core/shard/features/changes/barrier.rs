@@ -1,0 +1,127 @@
+//! Tells whether a feed has delivered every write up to some moment.
+//!
+//! A feed reads one replica of each partition, which may be behind. So a consumer first collects
+//! the clocks of a majority, and then reads until its cursor includes them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::cursor::Cursor;
+use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::hash::PartitionId;
+use crate::shard::calls::Context;
+use crate::shard::replica::Duty;
+
+/// The events of each partition that a feed must deliver.
+#[derive(Debug, Default)]
+pub struct FeedBarrier(BTreeMap<PartitionId, Required>);
+
+#[derive(Debug, Default)]
+struct Required {
+    events: PartitionClock,
+    reports: usize,
+    replicas: usize,
+}
+
+/// The answer of one shard.
+#[derive(Serialize, Deserialize)]
+struct Report {
+    /// Keeps equal reports apart, because a broadcast collects a set.
+    node: Option<NodeId>,
+    /// Each partition that the shard serves, with the number of its replicas.
+    clocks: Vec<(PartitionId, usize, PartitionClock)>,
+    /// The last write of each snapshot of the cut. No replica may have applied it yet.
+    cut: Vec<(PartitionId, Dot)>,
+}
+
+impl FeedBarrier {
+    /// The first byte of a report. The id of a snapshot begins with a digit.
+    pub(crate) const REPORT_TAG: u8 = 0;
+
+    pub(crate) fn report(cx: &Context<'_>, cut: Vec<(PartitionId, Dot)>) -> Bytes {
+        let served =
+            cx.partitions.iter().filter(|it| it.may(Duty::ServeFeed) && cx.view.serves(it.id()));
+        let clocks =
+            served.map(|it| (it.id(), cx.view.replicas(it.id()).len(), it.clock().clone()));
+        Report { node: cx.view.me(), clocks: clocks.collect(), cut }.encode()
+    }
+
+    /// Adds the report of a shard; `None` if it is malformed.
+    pub fn add(&mut self, report: &[u8]) -> Option<()> {
+        let report: Report =
+            postcard::from_bytes(report.strip_prefix(&[Self::REPORT_TAG])?).ok()?;
+        for (id, replicas, clock) in report.clocks {
+            let required = self.0.entry(id).or_default();
+            required.events.join(&clock);
+            required.reports += 1;
+            required.replicas = required.replicas.max(replicas);
+        }
+        for (id, last) in report.cut {
+            self.0.entry(id).or_default().events.add_part(last.actor, last.seq, &[]);
+        }
+        Some(())
+    }
+
+    /// Whether a majority of each of so many partitions has reported.
+    pub fn is_complete(&self, partitions: u16) -> bool {
+        let has_majority = |it: &Required| 2 * it.reports > it.replicas;
+        (0..partitions).all(|id| self.0.get(&PartitionId(id)).is_some_and(has_majority))
+    }
+
+    /// Whether the feed with this cursor has sent its snapshot and all the events.
+    pub fn is_passed_by(&self, cursor: &[u8]) -> bool {
+        let Some(Cursor { first, positions, .. }) = Cursor::decode_unverified(cursor) else {
+            return false;
+        };
+        (first..=u16::MAX).zip(positions).all(|(id, position)| {
+            let required = self.0.get(&PartitionId(id));
+            position.scan.is_none()
+                && required.is_some_and(|it| position.reported.includes(&it.events))
+        })
+    }
+}
+
+impl Report {
+    fn encode(&self) -> Bytes {
+        let tag = vec![FeedBarrier::REPORT_TAG];
+        postcard::to_extend(self, tag).expect("it is encoded into memory").into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cursor::Format;
+    use super::*;
+    use crate::api::changes::KeyFilter;
+    use crate::causality::{Actor, NodeTag};
+    use crate::cluster::ClusterId;
+    use crate::hash::{BucketId, Token};
+    use crate::shard::protocol::changes::Position;
+
+    #[test]
+    fn a_cursor_passes_only_with_its_snapshot_the_events_of_a_majority_and_those_of_the_cut() {
+        let (id, actor) = (PartitionId(0), Actor::new(NodeTag(1), 1));
+        let upto = |seq: u64| PartitionClock::upto(&[(actor, seq)].into_iter().collect());
+        let filter =
+            KeyFilter { bucket: BucketId::default(), prefix: Bytes::new(), allowed: Vec::new() };
+        let cursor = |seq: u64, scan: Option<Token>| {
+            let positions = vec![Position { reported: upto(seq), scan, ..Position::default() }];
+            let cursor = Cursor { positions, ..Cursor::default() };
+            cursor.encode(Format::SharedActors, ClusterId([0; 16]), &filter)
+        };
+        let mut barrier = FeedBarrier::default();
+        for (held, last, needed, is_complete) in
+            [(5, 0, 5, false), (3, 0, 5, true), (3, 7, 7, true)]
+        {
+            let cut = vec![(id, Dot { actor, seq: last })];
+            let report = Report { node: None, clocks: vec![(id, 3, upto(held))], cut };
+            barrier.add(&report.encode()).unwrap();
+            assert_eq!(barrier.is_complete(1), is_complete);
+            assert!(barrier.is_passed_by(&cursor(needed, None)));
+            assert!(!barrier.is_passed_by(&cursor(needed - 1, None)));
+            assert!(!barrier.is_passed_by(&cursor(needed, Some(Token(1)))));
+        }
+    }
+}
