@@ -348,6 +348,9 @@ impl Import {
                 sink.put_at(number, line);
             }
         }
+        for source in opened.source.libraries().iter().filter(|_| !sink.is_stopped()) {
+            sink.put_library(source);
+        }
         opened.notes.extend(repeats.notes(opened.source.unit()));
         for (count, name, flag, effect) in [
             (ttls, "ttl", &self.ttl_column, "will expire"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use peerage_client::Call;
 use peerage_core::hash::DEFAULT_BUCKET;
 
 use super::check::{Ledger, Target, Verifier};
@@ -12,6 +13,10 @@ use crate::cli::data::json_lines::Line;
 use crate::cli::data::parts::{Limits, Part};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::cli::output::text::printable_cut;
+
+/// The timeout for storing a library, whose log may need an election first, in milliseconds.
+const LIBRARY_TIMEOUT_MS: u32 = 10_000;
 
 /// Gives each record its bucket, and sends a large collection in parts.
 pub(super) struct Sink<'a, 'f> {
@@ -81,6 +86,18 @@ impl<'a, 'f> Sink<'a, 'f> {
                 self.is_stopped = !self.feed.give(number, line);
             }
             Err(why) => self.feed.fail(number, why),
+        }
+    }
+
+    /// Stores a library of Redis functions, in place of any with the same name.
+    pub(super) fn put_library(&self, source: &[u8]) {
+        let title = source.split(|&byte| byte == b'\n').next().unwrap_or_default();
+        let library = format!("a library of functions ({})", printable_cut(title, 60));
+        let call = Call::write("FUNCTION_LOAD").bytes(&[("value", source)]);
+        let client = self.flags.outside_buckets().client_with_timeout(LIBRARY_TIMEOUT_MS);
+        match client.and_then(|mut client| client.call(&call)) {
+            Ok(_) => self.say(&format!("stored {library}")),
+            Err(why) => self.feed.fail(self.number, format!("{library}: {why}")),
         }
     }
 

@@ -30,6 +30,11 @@ pub(super) trait Source {
         false
     }
 
+    /// The sources of the libraries of Redis functions that it has met so far.
+    fn libraries(&self) -> &[Vec<u8>] {
+        &[]
+    }
+
     /// What it has skipped or decided so far, for the user.
     fn notes(&self) -> Vec<String> {
         Vec::new()

@@ -162,7 +162,8 @@ fn flushes_and_missed_changes_remove_only_keys_that_came_from_redis() {
     let library = b"#!lua name=tools\nredis.register_function('one', function() return 1 end)";
     redis.call(&[b"FUNCTION", b"LOAD", library]);
     follower.signal("-TERM");
-    has(&follower.expect_exit(1), "left out: the effect of the command FUNCTION");
+    has(&follower.expect_exit(0), "stored a library of functions (#!lua name=tools)");
+    assert_eq!(copy.say("FCALL one 0").int(), 1);
     send(&mut copy, ["DEL own"]);
     assert_same(&mut copy, &mut [source.resp()], &DATABASES);
 }

@@ -78,7 +78,6 @@ fn the_rdb_files_of_other_versions_import_and_name_what_is_left_out() {
     let hashes = [
         "packed in db9: the hash is copied without the TTLs of 1 field",
         "table in db9: the hash is copied without the TTLs of 2 fields",
-        "a library of functions (#!lua name=tools)",
     ];
     let streams = ["without the ids of idempotent producers", "entries that have no consumer"];
     for (name, left_out) in [
@@ -87,7 +86,7 @@ fn the_rdb_files_of_other_versions_import_and_name_what_is_left_out() {
         ("valkey-9.1.rdb", hashes.to_vec()),
         ("redis-8.8.rdb", [&hashes[..], &streams].concat()),
     ] {
-        send(&mut node.resp(), ["FLUSHALL"]);
+        send(&mut node.resp(), ["FLUSHALL", "FUNCTION FLUSH"]);
         let output = cli_with_input(&["import", "-", "--addr", &node.addr()], &fixture(name));
         let printed = expect_exit(i32::from(!left_out.is_empty()), &output);
         assert_eq!(printed.matches("left out: ").count(), left_out.len(), "{name}: {printed}");
@@ -95,11 +94,32 @@ fn the_rdb_files_of_other_versions_import_and_name_what_is_left_out() {
             has(&printed, what);
         }
         let mut copy = node.resp();
+        assert!(name == "redis-6.2.rdb" || copy.say("FCALL one 0").int() == 1);
         assert_eq!(copy.say("PEXPIRETIME expiring").int(), 32_503_680_000_123);
         assert_same(&mut copy, &mut [source.resp()], &DATABASES);
         send(&mut copy, ["SELECT 9"]);
         assert_eq!(["HLEN packed", "HLEN table"].map(|it| copy.say(it).int()), [2, 5], "{name}");
     }
+}
+
+#[test]
+fn functions_join_those_of_the_cluster_unless_their_names_are_taken() {
+    let Some(source) = Reference::start() else { return };
+    let node = Node::cluster(1, &[]).remove(0);
+    let load = |mut server: Resp, library: &str, function: &str| {
+        let code = format!(
+            "#!lua name={library}\nredis.register_function('{function}', \
+             function() return '{library}' end)"
+        );
+        assert_eq!(text(&server.call(&[b"FUNCTION", b"LOAD", code.as_bytes()])), library);
+    };
+    load(node.resp(), "own", "f");
+    load(source.resp(), "clash", "f");
+    load(source.resp(), "new", "g");
+    let printed = expect_exit(1, &import(&node, &url(&source), &[]));
+    has(&printed, "left out: a library of functions (#!lua name=clash)");
+    has(&printed, "Function f already exists");
+    assert_eq!(["FCALL f 0", "FCALL g 0"].map(|it| text(&node.resp().say(it))), ["own", "new"]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(super) use peerage_core::redis::rdb::{Text, Value, lost_field_ttls, lost_of_
 use super::databases::{Databases, Key, unix_ms};
 use super::source::{Entry, Source};
 use crate::cli::data::json_lines::Line;
-use crate::cli::output::text::{counted, printable_cut};
+use crate::cli::output::text::counted;
 
 /// The bytes that begin the records other than keys.
 const TEMPLATE: u8 = 242;
@@ -40,6 +40,8 @@ const DATABASE: u8 = 254;
 const END: u8 = 255;
 /// The length of the mark that ends a diskless transfer, which `redis-cli --rdb -` passes on.
 pub(super) const END_MARK_BYTES: usize = 40;
+/// Most memory for libraries of functions, in bytes. A cluster stores less.
+const LIBRARY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most databases that are reported one by one as left out.
 const LEFT_OUT_MAX: usize = 1_024;
 
@@ -63,6 +65,9 @@ pub(super) struct Rdb {
     /// Keys read, whether they are copied or not.
     number: u64,
     ready: VecDeque<Result<Line, String>>,
+    libraries: Vec<Vec<u8>>,
+    /// The memory of those, and of any that did not fit.
+    library_bytes: usize,
     expired: u64,
     /// The number of keys in each database that has no place to go.
     left_out: BTreeMap<u64, u64>,
@@ -95,6 +100,8 @@ impl Rdb {
             has_metadata: false,
             number: 0,
             ready: VecDeque::new(),
+            libraries: Vec::new(),
+            library_bytes: 0,
             expired: 0,
             left_out: BTreeMap::new(),
         }
@@ -124,9 +131,12 @@ impl Rdb {
             SLOT_INFO => reader.skip_numbers(3)?,
             FUNCTION => {
                 let code = reader.string()?;
-                let title = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
-                let title = printable_cut(title, 60);
-                self.ready.push_back(Err(format!("a library of functions ({title})")));
+                self.library_bytes += size_of::<Vec<u8>>() + code.len();
+                if reader.has_skipped || self.library_bytes > LIBRARY_BYTES_MAX {
+                    self.ready.push_back(Err(String::from("functions that are too large")));
+                } else {
+                    self.libraries.push(code);
+                }
             }
             MODULE_DATA => {
                 let name = skip::module(reader)?;
@@ -234,6 +244,10 @@ impl Source for Rdb {
 
     fn unit(&self) -> &'static str {
         "key"
+    }
+
+    fn libraries(&self) -> &[Vec<u8>] {
+        &self.libraries
     }
 
     fn notes(&self) -> Vec<String> {

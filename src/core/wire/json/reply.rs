@@ -8,6 +8,7 @@
 
 mod changes;
 mod conditional;
+mod functions;
 mod ledger;
 mod parts;
 mod siblings;
@@ -90,6 +91,7 @@ pub(super) enum Body {
     /// The id of a snapshot, or those of several.
     Snapshot,
     Ledger,
+    Library,
     /// What keys held when a snapshot was opened.
     FormerValues,
     Explain,
@@ -252,6 +254,7 @@ impl Writer<'_> {
             | Body::Part
             | Body::Snapshot
             | Body::Ledger
+            | Body::Library
             | Body::FormerValues
             | Body::Explain
             | Body::Verified { .. }
@@ -273,6 +276,7 @@ impl Writer<'_> {
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
             (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
+            (Body::Library, Reply::Evaluated { result, .. }) => self.library(&result.value),
             (Body::Ledger, Reply::Read(read)) => self.ledger(&read),
             (Body::FormerValues, Reply::Page(page)) => self.former_values(&page),
             (Body::Ttl, Reply::Read(read)) => self.ttl(&read, facts.now.unix_ms),
@@ -326,9 +330,7 @@ impl Writer<'_> {
             (Body::Changes, Reply::Changes(batch)) => self.changes(&batch),
             (Body::Sizes, Reply::Page(page)) => top::put_sizes(self.out, &page),
             (Body::PageWithSiblings, Reply::Page(page)) => self.page_with_siblings(&page),
-            (Body::Explain, Reply::Explained(explained)) => {
-                self.explained(&explained, Contents::default());
-            }
+            (Body::Explain, Reply::Explained(it)) => self.explained(&it, Contents::default()),
             (Body::Searched { is_refined }, Reply::Searched(it)) => self.searched(&it, is_refined),
             (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
             (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),

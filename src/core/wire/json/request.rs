@@ -3,6 +3,7 @@
 mod changes;
 mod collection;
 mod conditional;
+mod functions;
 mod ledger;
 mod parts;
 mod snapshot;
@@ -241,6 +242,7 @@ impl<'a> Parser<'a> {
             "LEDGER" => self.ledger(),
             "LEDGER_COUNT" => self.ledger_count(),
             "SET_PART" => self.set_part(),
+            "FUNCTION_LOAD" => self.load_functions(),
             "DELETE" => self.delete(),
             "EXPIRE" => self.expire(),
             "PERSIST" => self.change_expiry(Expiry::Never, ENDS),

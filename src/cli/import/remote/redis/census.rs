@@ -48,9 +48,6 @@ impl Redis {
         for server in &mut self.servers[..self.primaries] {
             if let Some(info) = server.retrying(Server::info)? {
                 found.extend(info.databases().map(|(database, keys, _)| (database, keys)));
-                if let count @ 1.. = info.size("number_of_libraries") {
-                    sink.put(Err(format!("the libraries of functions ({count} in FUNCTION LIST)")));
-                }
                 continue;
             }
             sink.warn("the user may not run INFO, so evictions and failovers go unnoticed");

@@ -8,8 +8,6 @@ use super::server::{Reply, Server, not_redis, parse};
 use crate::cli::import::databases::Key;
 use crate::cli::output::text::printable_cut;
 
-/// The length of a reply to FUNCTION DUMP without functions: a version and a checksum.
-const NO_FUNCTIONS_BYTES: usize = 10;
 /// Most commands whose places are remembered.
 const COMMANDS_MAX: usize = 4_096;
 
@@ -48,7 +46,8 @@ impl CommandKeys {
         let key = |database, name: &Vec<u8>| Change::Key(Key { database, name: name.clone() });
         Ok(match (&name[..], words) {
             (
-                b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script",
+                b"ping" | b"replconf" | b"multi" | b"exec" | b"publish" | b"spublish" | b"script"
+                | b"function",
                 _,
             ) => Vec::new(),
             (b"select", _) => {
@@ -57,11 +56,6 @@ impl CommandKeys {
             }
             // An atomic migration of slots sends these besides the writes of their keys.
             (b"cluster", [_, action, ..]) if action.eq_ignore_ascii_case(b"syncslots") => {
-                Vec::new()
-            }
-            (b"function", [_, action, dump, ..])
-                if action.eq_ignore_ascii_case(b"restore") && dump.len() == NO_FUNCTIONS_BYTES =>
-            {
                 Vec::new()
             }
             // The last three empty slots, which may or may not have moved to another primary.

@@ -9,6 +9,7 @@ mod cluster;
 mod command_keys;
 mod fetch;
 mod follow;
+mod functions;
 #[cfg(test)]
 mod fuzz;
 mod health;
@@ -141,7 +142,11 @@ impl Remote for Redis {
             self.read_all(sink)?;
             since
         };
-        if sink.settle() { self.reconcile(since.as_ref(), sink) } else { Ok(Counts::new()) }
+        if !sink.settle() {
+            return Ok(Counts::new());
+        }
+        self.copy_functions(sink)?;
+        self.reconcile(since.as_ref(), sink)
     }
 
     fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()> {
