@@ -209,6 +209,14 @@ class Users(Connections):
         own = self.open(self.only, self.auth["shop"], "HELLO 3", "SUBSCRIBE __redis__:invalidate")
         self.assertEqual(client.say(redirect(own.say("CLIENT ID"))), "OK")
 
+    def test_a_reader_may_flush_functions_only_while_there_are_none(self):
+        reader, writer = (self.open(self.only, self.auth[name]) for name in ["read", "write"])
+        self.assertEqual(reader.say("FUNCTION FLUSH SYNC"), "OK")
+        source = "#!lua name=own\nredis.register_function('f', function() return 1 end)"
+        writer.call("FUNCTION", "LOAD", source)
+        self.assertIn("NOPERM", reader.say("FUNCTION FLUSH"))
+        self.assertEqual(writer.say("FUNCTION DELETE own"), "OK")
+
     def test_only_an_unlimited_admin_may_monitor_and_sees_no_credentials(self):
         for name in ["read", "write", "shop"]:
             self.assertIn("NOPERM", self.open(self.only, self.auth[name]).say("MONITOR"))

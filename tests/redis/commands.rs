@@ -185,6 +185,7 @@ const UNDECLARED: [&str; 6] = [
 ];
 
 /// Supported commands whose replies describe the server or the connection, so that they differ.
+/// MONITOR has a comparison of its own in `differential.rs`.
 const NOT_COMPARED: &[&str] = &[
     "asking",
     "auth",
@@ -338,15 +339,13 @@ impl Generator {
                 self.script = self.pick(&SCRIPTS).to_owned();
                 self.script.clone()
             }
-            "$undeclared" if self.has_tags => self.pick(&UNDECLARED).to_owned(),
-            // Only a script's first call is sure to be ordered with commands on other partitions.
+            "$undeclared" => self.pick(&UNDECLARED).to_owned(),
             "$library" => format!(
                 "#!lua~name=own\\nredis.register_function{{function_name='f',flags={{{}}},\
                  callback=function(KEYS,ARGV)~{}~end}}",
                 self.pick(&["", "", "'no-writes'"]),
                 self.pick(&SCRIPTS)
             ),
-            "$undeclared" => format!("{}~--{}", self.pick(&UNDECLARED), self.fill("$value")),
             "$sha" => {
                 let sha1 =
                     digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script.replace('~', " ").as_bytes());

@@ -69,6 +69,45 @@ fn collections_with_a_page_for_each_element_answer_as_in_redis() {
     compare(|| Node::cluster(3, &["--collection-page-bytes", "1", "--partitions", "4"]));
 }
 
+/// Peerage shows commands as they arrive, and Redis as they run. So the comparison leaves out what
+/// may not run, and the commands within scripts.
+#[test]
+fn a_monitor_sees_the_commands_that_it_does_in_redis() {
+    let Some(reference) = Reference::start() else { return };
+    let (nodes, mut generator) = (cluster(1, 2), Generator::new(generator()));
+    let mut servers = [[nodes[0].resp(), nodes[0].resp()], [reference.resp(), reference.resp()]];
+    for [_, monitor] in &mut servers {
+        assert_eq!(text(&monitor.say("MONITOR")), "OK");
+    }
+    let mut compared = 0;
+    for _ in 0..rounds(200, 5_000) {
+        generator.begin(5);
+        let commands = generator.draw();
+        let mut all_run = !commands.iter().any(|it| it[0] == "WATCH" || it[0] == "DISCARD");
+        let [ours, redis] = servers.each_mut().map(|[client, monitor]| {
+            all_run &= !pipeline(client, &commands).iter().any(|it| matches!(it, Value::Error(_)));
+            client.say("ECHO the-end");
+            monitored(monitor)
+        });
+        if all_run {
+            assert_eq!(ours, redis);
+            compared += redis.len();
+        }
+    }
+    assert!(compared > 50, "{compared}");
+}
+
+/// The database and the words of each command of a client, up to `ECHO the-end`.
+fn monitored(monitor: &mut Resp) -> Vec<String> {
+    let lines = std::iter::repeat_with(|| text(&monitor.reply()));
+    let shown = |line: String| {
+        let (origin, words) = line.split_once("] ").unwrap();
+        let (database, client) = origin.split_once('[').unwrap().1.split_once(' ').unwrap();
+        (client != "lua").then(|| format!("{database} {words}"))
+    };
+    lines.take_while(|line| !line.ends_with("\"the-end\"")).filter_map(shown).collect()
+}
+
 fn compare(start: impl FnOnce() -> Vec<Node>) {
     let Some(reference) = Reference::start() else { return };
     let nodes = start();

@@ -1,8 +1,11 @@
 """Five queue libraries lose no acknowledged job while nodes are killed and one joins.
 
 queues.sh runs this. All use database 0 of five nodes, with their default key names. Their own
-node stays up, because most of them lose a job whose pop is cut off, also with Redis. The same can
-follow an error or a timeout, so each one in a worker's log excuses one job, except with BullMQ.
+node stays up, because most of them lose a job whose pop is cut off, also with Redis.
+
+Every job must run, or after a worker's error still be stored where its library will find it.
+Only Sidekiq and Celery fetch with BRPOP, which leaves no such record. With Redis too they lose a
+job if they miss that reply, so each such event excuses one job.
 
 A producer reads the numbers of jobs, and prints each one that was acknowledged, or "failed".
 """
@@ -17,8 +20,10 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
+import redis
 from faults import restart, wait_settled
 from harness import form, report, temporary_nodes, wait_for
+from stranded import FINDERS
 
 #: The producer and the worker of each library.
 COMMANDS = {
@@ -31,11 +36,17 @@ COMMANDS = {
 #: The jobs that each library must accept and run during a fault.
 WORK = 5
 FAILURE = re.compile("UNKNOWN request|UNAVAILABLE|OVERLOADED|Error: .*timed out|connection timeout")
+#: What a worker logs when it abandons a BRPOP that may have taken a job.
+ABANDONED_POP = {
+    "sidekiq": "Error fetching job: .*(?:UNKNOWN request|timed out)",
+    "celery": "Unrecoverable error|Connection to broker lost",
+}
 
 
 class Library:
     def __init__(self, name, node, cleanup):
         self.name, self.cleanup = name, cleanup
+        self.server = cleanup.enter_context(redis.Redis.from_url(f"redis://{node.addr}"))
         self.folder = Path(os.environ["QUEUE_FOLDER"]) / name
         self.folder.mkdir()
         self.log = self.folder.with_suffix(".log")
@@ -104,8 +115,15 @@ class Library:
     def missing(self):
         return self.acknowledged() - self.completed()
 
+    def lost(self):
+        find = FINDERS.get(self.name)
+        stranded = find(self.server) if find and self.errors() else []
+        return self.missing() - set(map(str, stranded))
+
     def is_drained(self):
-        return len(self.missing()) <= (0 if self.name == "bullmq" else self.errors())
+        pattern = ABANDONED_POP.get(self.name)
+        abandoned = re.findall(pattern, self.log.read_text()) if pattern else []
+        return len(self.lost()) <= len(abandoned)
 
 
 def work(libraries, when):
@@ -138,7 +156,8 @@ def main():
             library.wait_for("every acknowledged job", library.is_drained)
             report(
                 f"{library.name}: {len(library.acknowledged())} acknowledged, "
-                f"{len(library.missing())} missing, {library.errors()} errors"
+                f"{len(library.missing())} not run, {len(library.lost())} lost, "
+                f"{library.errors()} errors"
             )
 
 
