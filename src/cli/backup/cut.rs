@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use peerage_client::Call;
+use peerage_client::{Answer, Call};
+use peerage_core::wire::FeedBarrier;
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::time::Instant;
@@ -13,6 +14,7 @@ use super::retry;
 use super::snapshots::{Placement, Snapshots, Stop, with_advice};
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::failure::Failure;
+use crate::cli::output::text;
 
 /// The time between two attempts to align the snapshots.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -72,13 +74,45 @@ impl Cut {
         self.has_all(client, Call::read("SNAPSHOT_UNCHANGED").text("bucket", bucket))
     }
 
+    /// The ids of the snapshots for which that holds.
+    pub(super) fn unchanged(
+        &self,
+        client: &mut Client,
+        bucket: &str,
+    ) -> Result<BTreeSet<String>, Failure> {
+        let call = Call::read("SNAPSHOT_UNCHANGED").text("bucket", bucket);
+        names(&retry::call(client, &call.text("snapshot", &self.name))?, "snapshots")
+    }
+
+    /// What a change feed must deliver to have the cut, and all that a majority holds now.
+    pub(super) fn barrier(
+        &self,
+        client: &mut Client,
+        partitions: u16,
+    ) -> Result<FeedBarrier, Stop> {
+        let call = Call::read("SNAPSHOT_BARRIER").text("snapshot", &self.name);
+        let (answer, mut barrier) = (retry::call(client, &call)?, FeedBarrier::default());
+        for report in names(&answer, "reports")? {
+            let added = text::from_base64(&report).ok().and_then(|it| barrier.add(&it));
+            added.ok_or_else(|| Failure::unreadable(String::from("bad `reports`")))?;
+        }
+        let is_complete = barrier.is_complete(partitions) && self.is_named_in(&answer)?;
+        if is_complete { Ok(barrier) } else { Err(Stop::SnapshotLost) }
+    }
+
     /// Whether the answer to a call names every snapshot.
     fn has_all(&self, client: &mut Client, call: Call) -> Result<bool, Failure> {
         let answer = retry::call(client, &call.text("snapshot", &self.name))?;
-        let named: BTreeSet<&str> = answer
-            .raw("snapshots")
-            .and_then(|it| serde_json::from_str(it.get()).ok())
-            .ok_or_else(|| Failure::unreadable(String::from("missing `snapshots`")))?;
+        self.is_named_in(&answer)
+    }
+
+    fn is_named_in(&self, answer: &Answer) -> Result<bool, Failure> {
+        let named = names(answer, "snapshots")?;
         Ok(self.snapshots.ids().all(|id| named.contains(id)))
     }
+}
+
+fn names(answer: &Answer, field: &str) -> Result<BTreeSet<String>, Failure> {
+    let names = answer.raw(field).and_then(|it| serde_json::from_str(it.get()).ok());
+    names.ok_or_else(|| Failure::unreadable(format!("missing `{field}`")))
 }

@@ -45,6 +45,8 @@ pub(super) enum Kind {
     Level3Keys = 5,
     /// One part of a large collection.
     Part = 6,
+    /// Any frame but the last in a file of a continuous backup (`directory/`).
+    Continuous = 7,
 }
 
 /// Why a file is not a complete, intact backup.
@@ -64,6 +66,10 @@ pub(super) enum Damage {
     Malformed(u64),
     #[error("it is incomplete: a part of a collection is missing before the frame at byte {0}")]
     MissingPart(u64),
+    #[error("it is one file of a continuous backup; name its directory instead")]
+    Continuous,
+    #[error("it was renamed, or belongs to another backup")]
+    Misplaced,
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
 }
@@ -134,8 +140,15 @@ impl<R: Read> FrameReader<R> {
         if self.bytes(CHECKSUM_BYTES as u64)? != self.checksum.as_ref() {
             return Err(Damage::Checksum(self.start));
         }
-        let kinds =
-            [Kind::Header, Kind::Bucket, Kind::Keys, Kind::End, Kind::Level3Keys, Kind::Part];
+        let kinds = [
+            Kind::Header,
+            Kind::Bucket,
+            Kind::Keys,
+            Kind::End,
+            Kind::Level3Keys,
+            Kind::Part,
+            Kind::Continuous,
+        ];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {
             return Err(Damage::Malformed(self.position));

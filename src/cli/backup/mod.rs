@@ -1,13 +1,16 @@
 //! `backup`: copies a running cluster into one file, checks such a file, and restores it.
 //!
-//! All three stream, and use only the newline-JSON protocol. `file.rs` and `keys.rs` have the
-//! format, and docs/backup.md the guarantees.
+//! All of them stream, and use only the newline-JSON protocol. `file.rs` and `keys.rs` have the
+//! format, and docs/backup.md the guarantees. `follow/` writes a continuous backup, and
+//! `directory/` reads one.
 
 mod bucket;
 mod copy;
 mod create;
 mod cut;
+pub(super) mod directory;
 mod file;
+mod follow;
 #[cfg(test)]
 mod fuzz;
 mod job;
@@ -34,6 +37,7 @@ are copied as of one instant. A backup restores into a cluster of any size or mo
 
 Examples:
   peerage backup create monday.backup --addr 127.0.0.1:6379,127.0.0.1:6380
+  peerage backup follow backups --interval 10s --keep 7d
   peerage backup verify monday.backup
   peerage backup restore monday.backup --yes
   peerage backup restore backups --at 14:05 --bucket db1 --delete-extra
@@ -49,6 +53,8 @@ pub(crate) struct BackupCommand {
 enum Action {
     /// Write a backup; an existing file is replaced only when the new one is complete
     Create(create::Create),
+    /// Keep a directory current, so that a restore can go back to any recent time
+    Follow(follow::Follow),
     /// Check every byte of a backup, and list its buckets; needs no cluster
     Verify(verify::Verify),
     /// Verify a backup, show a plan, then write all of its keys or a part of them
@@ -59,6 +65,7 @@ impl BackupCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         match &self.action {
             Action::Create(command) => command.run(),
+            Action::Follow(command) => command.run(),
             Action::Verify(command) => command.run(),
             Action::Restore(command) => command.run(),
         }

@@ -54,7 +54,7 @@ impl<W: Write> Output<W> {
     }
 }
 
-fn json(value: &impl serde::Serialize) -> Vec<u8> {
+pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers can be written as JSON")
 }
 

@@ -1,9 +1,10 @@
 //! The snapshots of a range of partitions, which a backup opens before it scans them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use bytes::Bytes;
 use peerage_client::{Answer, Call};
 use peerage_core::api::PlacedBucket;
 use peerage_core::limits::SNAPSHOT_IDLE_MS;
@@ -18,6 +19,9 @@ use crate::cli::output::text;
 
 /// The requests in one pipeline. Each may start an election.
 const PIPELINE_MAX: usize = 128;
+/// Ends the message about a snapshot that cannot be read.
+pub(super) const ADVICE: &str =
+    "; try again, or accept keys of different moments with --no-snapshot";
 
 /// Why a range of partitions was not copied.
 pub(super) enum Stop {
@@ -154,18 +158,42 @@ impl Snapshots {
     ) -> Result<(), Stop> {
         let own = self.open.range(bucket.range());
         let calls: Vec<_> = own.map(|(_, it)| it.call("SNAPSHOT_CHANGES", bucket.name)).collect();
-        for calls in calls.chunks(PIPELINE_MAX) {
-            for (call, mut answer) in calls.iter().zip(send(client, calls)?) {
-                loop {
-                    let page = FullPage::of(&answer)?;
-                    let next = page.next;
-                    take(page, absent_keys(&answer).map_err(Failure::unreadable)?)?;
-                    let Some(cursor) = next else { break };
-                    answer = send(client, &[call.clone().number("cursor", cursor)])?.remove(0);
-                }
-            }
+        each_page(client, &calls, |answer| {
+            take(FullPage::of(answer)?, absent_keys(answer).map_err(Failure::unreadable)?)
+        })
+    }
+
+    /// Passes on the same as replies with heads, and skips the snapshots with these ids.
+    pub(super) fn changes_with_heads(
+        &self,
+        client: &mut Client,
+        bucket: Placement<'_>,
+        skipped: &BTreeSet<String>,
+        take: impl FnMut(&Answer) -> Result<(), Failure>,
+    ) -> Result<(), Stop> {
+        let own = self.open.range(bucket.range()).filter(|(_, it)| !skipped.contains(&it.id));
+        let calls = own.map(|(_, it)| it.call("SNAPSHOT_CHANGES", bucket.name));
+        each_page(client, &calls.map(|it| it.text("summarize", "head")).collect::<Vec<_>>(), take)
+    }
+
+    /// Reads stored pages, each by the key of its collection and its name. A missing one is empty.
+    pub(super) fn pages(
+        &self,
+        client: &mut Client,
+        bucket: Placement<'_>,
+        names: &[(&[u8], Bytes)],
+    ) -> Result<Vec<Bytes>, Stop> {
+        let (mut calls, mut pages) = (Vec::new(), Vec::new());
+        for (key, name) in names {
+            let id = &self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?.id;
+            let call = call("SNAPSHOT_PAGE", bucket.name, key).text("snapshot", id);
+            calls.push(call.text("cursor", &text::base64(name)));
         }
-        Ok(())
+        for answer in send(client, &calls)? {
+            let page = answer.bytes("value").map_err(Failure::unreadable)?;
+            pages.push(Bytes::from(page.unwrap_or_default()));
+        }
+        Ok(pages)
     }
 
     /// Reads a large collection as it was; `None` if it has expired.
@@ -203,6 +231,24 @@ fn call(command: &str, bucket: &str, key: &[u8]) -> Call {
     Call::read(command).bytes(&[("key", key)]).text("bucket", bucket)
 }
 
+/// Sends requests, and follows the cursor of each.
+fn each_page(
+    client: &mut Client,
+    calls: &[Call],
+    mut take: impl FnMut(&Answer) -> Result<(), Failure>,
+) -> Result<(), Stop> {
+    for calls in calls.chunks(PIPELINE_MAX) {
+        for (call, mut answer) in calls.iter().zip(send(client, calls)?) {
+            take(&answer)?;
+            while let Some(cursor) = answer.number("cursor").filter(|&it| it != 0) {
+                answer = send(client, &[call.clone().number("cursor", cursor)])?.remove(0);
+                take(&answer)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {
     let mut answers = Vec::new();
     for calls in calls.chunks(PIPELINE_MAX) {
@@ -214,12 +260,10 @@ fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {
 }
 
 pub(super) fn with_advice(why: impl std::fmt::Display) -> Failure {
-    Failure::Failed(format!(
-        "{why}; try again, or accept keys of different moments with --no-snapshot"
-    ))
+    Failure::Failed(format!("{why}{ADVICE}"))
 }
 
-fn absent_keys(answer: &Answer) -> Result<Vec<Vec<u8>>, String> {
+pub(super) fn absent_keys(answer: &Answer) -> Result<Vec<Vec<u8>>, String> {
     let keys = answer.raw("absent").ok_or("missing `absent`")?.get();
     let keys: Vec<String> = serde_json::from_str(keys).map_err(|error| error.to_string())?;
     let is_base64 = answer.text("encoding").as_deref() == Some("base64");

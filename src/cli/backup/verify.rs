@@ -22,7 +22,7 @@ use crate::cli::settings::home;
 /// Arguments of `backup verify`.
 #[derive(Args, Debug)]
 pub(super) struct Verify {
-    /// Backup to check; - reads stdin
+    /// Backup file or directory to check; - reads stdin
     #[arg(value_parser = home::parser())]
     path: PathBuf,
     /// Output format [default: table on a terminal, jsonl elsewhere]
@@ -83,6 +83,8 @@ impl Verify {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let checked = if self.path == Path::new("-") {
             check(io::stdin().lock(), None)
+        } else if self.path.is_dir() {
+            Ok(super::directory::verify(&self.path)?)
         } else {
             let file = open(&self.path)?;
             check(&file, file.metadata().ok().map(|about| about.len()))
@@ -120,6 +122,9 @@ impl<R: Read> Reader<BufReader<R>> {
     pub(super) fn new(input: R) -> Result<Self, Damage> {
         let mut frames = FrameReader::new(BufReader::new(input))?;
         let (kind, payload) = frames.read()?;
+        if kind == Kind::Continuous {
+            return Err(Damage::Continuous);
+        }
         let header = serde_json::from_slice(&payload).ok().filter(|_| kind == Kind::Header);
         let header = header.ok_or_else(|| frames.malformed())?;
         Ok(Self { frames, contents: Contents::new(header), expected: None })
@@ -133,7 +138,7 @@ impl<R: Read> Reader<BufReader<R>> {
             match kind {
                 Kind::Part => return self.read_part(&payload).map(Some),
                 _ if self.expected.is_some() => return Err(self.frames.missing_part()),
-                Kind::Header => return Err(malformed()),
+                Kind::Header | Kind::Continuous => return Err(malformed()),
                 Kind::Bucket => {
                     let bucket = serde_json::from_slice::<Bucket>(&payload).ok();
                     let bucket = bucket.filter(|it| is_bucket_name(&it.name));

@@ -162,7 +162,7 @@ impl Restore {
         if at_ms.is_some() {
             eprintln!("restore: --at is {}", time::show(unix_ms, &zone));
         }
-        let (file, point_ms) = (verify::open(&self.path)?, unix_ms);
+        let (file, point_ms) = super::directory::open_at(&self.path, at_ms)?;
         let gap = Duration::from_secs(unix_ms.saturating_sub(point_ms).div_ceil(1_000));
         let (point, age) = (time::show(point_ms, &zone), humantime::format_duration(gap));
         let relation = if at_ms.is_some() { "earlier" } else { "ago" };
