@@ -33,8 +33,8 @@ pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{
-    Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase, Progress,
-    Task, VoterStatus, Window,
+    Abridged, Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase,
+    Progress, Task, VoterStatus, Window,
 };
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;

@@ -72,37 +72,6 @@ pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), Str
     timing.search(&Search { completed, unknown, skew_us })
 }
 
-/// Allows for a known anomaly: a transaction within one partition takes no locks, so it can miss a
-/// plain `SET` there that is acknowledged before the transaction's own writes appear. Such a `SET`,
-/// and the reads that show it, may take their places as late as the end of that transaction.
-pub(super) fn delay_missed_writes(calls: &[Call], partitions: [u16; KEYS.len()]) -> Vec<Call> {
-    let places = |call: &Call| -> Vec<u16> {
-        (0..KEYS.len())
-            .filter(|&it| model::uses(&call.commands, it))
-            .map(|it| partitions[it])
-            .collect()
-    };
-    let may_miss = |transaction: &Call, set: &Call| {
-        let own = places(transaction);
-        matches!(transaction.role, Role::Atomic | Role::Commit(_))
-            && !transaction.is_read()
-            && transaction.began_us <= set.ended_us()
-            && own.len() > 1
-            && own.iter().all(|&it| places(set) == [it])
-    };
-    let delay = |call: &Call| {
-        let as_plain = Call { role: Role::Plain, ..call.clone() };
-        let is_related =
-            |set: &&Call| set.commands == call.commands || as_plain.may_show_early(set);
-        let sets =
-            calls.iter().filter(|it| it.role == Role::Plain && !it.is_read()).filter(is_related);
-        let missing = sets.flat_map(|set| calls.iter().filter(move |it| may_miss(it, set)));
-        let last_us = missing.map(Call::ended_us).fold(call.ended_us(), u64::max);
-        Call { result: call.result.clone().map(|(_, replies)| (last_us, replies)), ..call.clone() }
-    };
-    calls.iter().map(delay).collect()
-}
-
 impl Call {
     pub(super) fn is_read(&self) -> bool {
         self.commands.iter().all(|line| model::is_read(line))
@@ -263,18 +232,6 @@ mod tests {
             let reads = |it| holds(&[both.clone(), first.clone(), plain(3, 4, "GET a", it)]);
             assert_eq!(["1", "nil"].map(reads), [true, false]);
         }
-    }
-
-    #[test]
-    fn only_a_transaction_in_one_partition_is_excused_for_a_missed_write() {
-        let calls = [
-            atomic(0, 9, "INCR a, INCR b", "1, 1"),
-            plain(1, 2, "SET b 7", "OK"),
-            atomic(3, 4, "GET b", "7"),
-            plain(5, 6, "GET a", "nil"),
-        ];
-        let is_excused = |partitions| holds(&delay_missed_writes(&calls, partitions));
-        assert_eq!([[1, 1, 2], [1, 2, 2]].map(is_excused), [true, false]);
     }
 
     #[test]

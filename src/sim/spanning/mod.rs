@@ -34,7 +34,6 @@ use workload::Workload;
 
 const SERIALIZABLE: &str = "SP1 transactions are strictly serializable";
 const SERVED: &str = "SP2 a healthy cluster serves every transaction";
-const MISSED_WRITE: &str = "a transaction in one partition missed a plain write";
 /// The verdicts that the floors count.
 const SUCCEEDED: &str = "SP1 a transaction across partitions succeeded";
 const FAILED: &str = "SP1 a transaction across partitions failed";
@@ -306,13 +305,9 @@ pub(super) fn check_final_state(world: &mut World) {
     for (round, calls) in std::mem::take(&mut world.clients.spanning.calls) {
         world.env.books.check("SP1 SP2");
         let error_us = world.truth.health.clock_error_us;
-        if checker::check(calls.clone(), error_us).is_ok() {
-            continue;
-        }
-        let partitions = model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
-        let lenient = checker::check(checker::delay_missed_writes(&calls, partitions), error_us);
-        world.env.books.excuses(MISSED_WRITE, lenient.is_ok());
-        if let Err(text) = lenient {
+        if let Err(text) = checker::check(calls, error_us) {
+            let partitions =
+                model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
             let text = format!("in {round:?} on partitions {partitions:?}, {text}");
             world.truth.history.violate(SERIALIZABLE, &Key::plain(round.key("a")), text);
         }

@@ -11,7 +11,7 @@ use super::snapshots::Snapshots;
 use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
-use crate::shard::protocol::consensus::{Body, Envelope, LogEntry};
+use crate::shard::protocol::consensus::{Body, Envelope, GuardId, LogEntry};
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::protocol::{LEDGER_BUCKET, PAGE_BUCKET, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::replica::partition::undo::has_head;
@@ -80,6 +80,13 @@ impl Env<'_, '_> {
             return None;
         }
         self.cx.partitions.owned_mut(self.partition)
+    }
+
+    pub(super) fn end_guard(&mut self, id: GuardId) {
+        if let Some(owned) = self.open_rounds() {
+            owned.locks.guards.end(id);
+        }
+        self.cx.partitions.has_unlocked = true;
     }
 
     /// The first and the last token of the partition.

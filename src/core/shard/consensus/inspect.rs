@@ -58,7 +58,7 @@ impl ShownRound {
         let Message::Consensus(envelope) = message.unfenced().1 else { return Vec::new() };
         let append = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
             append
-        } else if let Body::Abridged(abridged) = &envelope.body {
+        } else if let Body::Abridged(abridged) | Body::Guarded(_, abridged) = &envelope.body {
             &abridged.append
         } else {
             return Vec::new();

@@ -43,6 +43,11 @@ impl Nudges {
         while let Some(partition) = cx.partitions.awaiting_barrier.pop() {
             if Quorum::majority(cx.view.replicas(partition)).is_reachable(cx.view) {
                 self.request_after_silence(partition);
+                // After a restart many logs need a barrier, and a request waits for this one.
+                if cx.partitions.owned(partition).is_some_and(|it| it.locks.guards.is_forgotten()) {
+                    self.queue.retain(|&it| it != partition);
+                    self.queue.push_front(partition);
+                }
             }
         }
     }
@@ -59,6 +64,11 @@ impl Nudges {
         is_answered: bool,
     ) {
         self.running -= 1;
+        if is_answered && let Some(owned) = cx.partitions.owned_mut(partition) {
+            let had_guards = !owned.locks.guards.is_empty();
+            owned.locks.guards.on_barrier(barrier);
+            cx.partitions.has_unlocked |= had_guards;
+        }
         let owned = cx.partitions.owned_mut(partition);
         if owned.is_some_and(|it| it.retries.end_barrier(barrier, is_answered)) {
             cx.repairs.wake(cx.now.mono);

@@ -136,6 +136,18 @@ pub(crate) enum Body {
     Abridged(Box<Abridged>),
     /// The receiver of an `Abridged` lacks one of those values.
     NeedsValues,
+    /// A broadcast whose receiver first locks the keys of its read or basis, under the guard with
+    /// this number (`consensus/leader/guard.rs`). It need not omit any value.
+    Guarded(u64, Box<Abridged>),
+    /// A guarded round has written nothing. There is no answer.
+    GuardEnded(GuardId),
+}
+
+/// Names the guard of a round. That of a later round is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct GuardId {
+    pub(crate) ballot: Ballot,
+    pub(crate) number: u64,
 }
 
 /// A broadcast whose entry lacks some payloads (see `consensus/unchanged/`).
@@ -343,6 +355,8 @@ pub impl Envelope {
             Body::Busy(_) => "log busy",
             Body::Abridged(_) => "log abridged entry",
             Body::NeedsValues => "log value request",
+            Body::Guarded(..) => "log guarded round",
+            Body::GuardEnded(_) => "log guard end",
         }
     }
 }

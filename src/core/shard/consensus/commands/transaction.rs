@@ -42,7 +42,9 @@ pub(crate) fn run(
     let undeclared = &mut |key: &Key| {
         // The key is a slice of its command, which may be long.
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
-        let is_at_hand = workspace.is_written(&key) && !workspace.locked.contains(&key.token);
+        let is_at_hand = workspace.is_written(&key)
+            && !workspace.locked.contains(&key.token)
+            && !(workspace.is_unguarded && workspace.meets_plain_writes);
         let read = if is_at_hand { None } else { Some(read_late(&key)?) };
         let stored =
             workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);

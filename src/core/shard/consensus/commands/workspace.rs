@@ -95,6 +95,8 @@ pub(crate) struct Workspace {
     pub(crate) deletions: Deletions,
     /// The keys that this round has locked.
     pub(crate) locked: Vec<Token>,
+    /// Whether plain writes may have passed what the round has read.
+    pub(crate) is_unguarded: bool,
     /// The keyspace events of the current command; `None` if they are not wanted.
     pub(crate) key_events: Option<Vec<KeyEvent>>,
 }

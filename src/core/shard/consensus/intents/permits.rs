@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::api::transaction::Arrival;
-use crate::shard::protocol::steps::{AttemptId, Permit};
+use crate::shard::protocol::steps::{AttemptId, Permit, Step};
 use crate::time::Mono;
 
-/// How long an unused permit is kept at least, in milliseconds. It outlasts any script.
+/// How long an unused permit outlasts the patience of its transaction, in milliseconds.
 const KEPT_MS: u64 = 120_000;
 /// The most that a leader keeps. The youngest transaction gives way.
 const PERMITS_MAX: usize = 16_384;
@@ -21,22 +21,23 @@ pub(super) struct Permits {
 struct Grant {
     attempt: u32,
     permit: Permit,
-    used: Mono,
+    until: Mono,
 }
 
 impl Permits {
     /// The permit of an attempt, which is `fresh` if it has none. `None` if a later one has begun.
-    pub(super) fn grant(&mut self, id: AttemptId, fresh: Permit, now: Mono) -> Option<Permit> {
+    pub(super) fn grant(&mut self, step: &Step, fresh: Permit, now: Mono) -> Option<Permit> {
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(KEPT_MS);
-            self.grants.retain(|_, grant| now.ms_since(grant.used) < KEPT_MS);
+            self.grants.retain(|_, grant| now < grant.until);
         }
         if self.grants.len() >= PERMITS_MAX {
             self.grants.pop_last();
         }
-        let new = Grant { attempt: id.number, permit: fresh, used: now };
+        let (id, until) = (step.id, now.plus_ms(KEPT_MS + u64::from(step.patience_ms)));
+        let new = Grant { attempt: id.number, permit: fresh, until };
         let grant = self.grants.entry(id.age).or_insert(new);
-        *grant = if grant.attempt < id.number { new } else { Grant { used: now, ..*grant } };
+        *grant = if grant.attempt < id.number { new } else { Grant { until, ..*grant } };
         (grant.attempt == id.number).then_some(grant.permit)
     }
 

@@ -114,7 +114,7 @@ impl StepRun<'_, '_, '_, '_> {
         let pages = pages_for_reader(&mut |id| workspace.page(store, id), heads, ids)?;
         let (log, now) = (workspace.last().actor, self.env.cx.now);
         let fresh = Permit(self.env.cx.random.random());
-        let Some(permit) = self.intents.permits.grant(step.id, fresh, now.mono) else {
+        let Some(permit) = self.intents.permits.grant(step, fresh, now.mono) else {
             return Ok(StepReply::Conflict);
         };
         Ok(StepReply::Fetched(Fetched { permit, log, unix_ms: now.unix_ms, keys, pages, reads }))

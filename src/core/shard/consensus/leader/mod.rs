@@ -6,6 +6,7 @@
 //! connects these parts, none of which refers back to it. Start reading at [`Leader::advance`].
 //!
 //! Three replicas can skip the majority read (`offer.rs`), and one needs no messages (`alone.rs`).
+//! A round with a transaction on several keys locks them against plain requests (`guard.rs`).
 //!
 //! In masterless mode an idle leader has no timer and sends nothing. A primary sends heartbeats,
 //! and steps down when a majority stops answering them.
@@ -13,6 +14,7 @@
 mod alone;
 mod campaign;
 mod former;
+mod guard;
 mod handoff;
 mod offer;
 mod proposer;
@@ -57,6 +59,8 @@ pub(super) struct Leader {
     replies: Replies,
     pub(super) former_replicas: FormerReplicas,
     handoff: Handoff,
+    /// Numbers the guards of its rounds.
+    guards: u64,
     /// When to look for expired requests next.
     next_sweep: Mono,
 }
@@ -76,6 +80,7 @@ impl Leader {
             replies: Replies::default(),
             former_replicas: FormerReplicas::default(),
             handoff: Handoff::default(),
+            guards: 0,
             next_sweep: env.now(),
         }
     }

@@ -22,7 +22,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::consensus::{basis, recent};
 use crate::shard::protocol::consensus::{
-    Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, VoterStatus,
+    Abridged, Append, Ballot, Basis, Body, EntryId, GuardId, Head, LogEntry, Phase, VoterStatus,
 };
 use crate::shard::protocol::{Copies, Seq};
 use crate::time::Mono;
@@ -39,6 +39,7 @@ pub(super) struct Offer {
     /// The decided entry that the round follows.
     parent: Head,
     verdict: Option<bool>,
+    guard: Option<GuardId>,
 }
 
 /// Decides which rounds are offered, and when they begin.
@@ -50,8 +51,19 @@ pub(super) struct OfferPolicy {
 }
 
 impl Offer {
-    pub(super) fn new(env: &Env<'_, '_>, parent: Head, basis: Basis) -> Self {
-        Self { basis: Arc::new(basis), depends_on: env.owned().newest(), parent, verdict: None }
+    pub(super) fn new(
+        env: &Env<'_, '_>,
+        parent: Head,
+        basis: Basis,
+        guard: Option<GuardId>,
+    ) -> Self {
+        Self {
+            basis: Arc::new(basis),
+            depends_on: env.owned().newest(),
+            parent,
+            verdict: None,
+            guard,
+        }
     }
 
     pub(super) fn key_count(&self) -> usize {
@@ -71,7 +83,13 @@ impl Offer {
     /// Sends a broadcast with the basis. The leader's own replica is not asked to vote yet.
     pub(super) fn send(&self, env: &mut Env<'_, '_>, node: NodeId, append: Append) {
         if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) {
-            env.send_after(self.depends_on, node, Body::Offer(append, Arc::clone(&self.basis)));
+            let basis = Arc::clone(&self.basis);
+            if let Some(id) = self.guard {
+                let it = Abridged { append, basis: Some(basis), omitted: Vec::new() };
+                env.send_after(self.depends_on, node, Body::Guarded(id.number, Box::new(it)));
+            } else {
+                env.send_after(self.depends_on, node, Body::Offer(append, basis));
+            }
         } else if append.entry.is_none() || planted(ExtraBug::LeaderVotesFirst) {
             env.send(node, Body::Append(append));
         }
@@ -84,7 +102,12 @@ impl Offer {
         append: Append,
         entry: &AbridgedEntry,
     ) {
-        env.send_after(self.depends_on, node, entry.message(append, Some(Arc::clone(&self.basis))));
+        let abridged = entry.message(append, Some(Arc::clone(&self.basis)));
+        let body = match self.guard {
+            Some(id) => Body::Guarded(id.number, abridged),
+            None => Body::Abridged(abridged),
+        };
+        env.send_after(self.depends_on, node, body);
     }
 
     pub(super) fn on_verdict(&mut self, serial: u64, agrees: bool) {

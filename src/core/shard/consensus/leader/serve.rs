@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::alone::is_alone;
 use super::offer::Offer;
 use super::proposer::Recovery;
-use super::replies::take_rechecks;
+use super::replies::{PendingReply, take_rechecks};
 use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, RoundState};
-use super::{Leader, Resign};
+use super::{Leader, Resign, guard};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -138,10 +138,11 @@ impl Leader {
                     self.requests.requeue(round.waiters.split_off(count));
                 }
                 round.snapshot.hlc = env.cx.timestamp();
-                Ok(self.choose_check(env, round))
+                Ok(self.choose_check(env, replica, round))
             }
             Err(ReadStop::Waiting) => {
                 self.defer_if_turn_is_spent(env);
+                self.guard_local_read(env, &mut round);
                 Ok(RoundState::ReadingLocally(round, read))
             }
             Err(ReadStop::Refused(index, fault)) => {
@@ -156,8 +157,12 @@ impl Leader {
         }
     }
 
-    fn choose_check(&mut self, env: &Env<'_, '_>, round: Box<Round>) -> RoundState {
-        let keys = round.snapshot.objects.keys();
+    fn choose_check(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        mut round: Box<Round>,
+    ) -> RoundState {
         let (intents, read) =
             (&self.requests.intents, (&round.snapshot.objects, env.cx.now.unix_ms));
         if round.waiters.iter().all(|waiter| needs_no_majority(&waiter.job, intents, read))
@@ -165,12 +170,15 @@ impl Leader {
             && env.quorums.allows_shortcuts()
         {
             RoundState::Ready(round, Check::Deferred)
-        } else if env.quorums.has_primary || is_alone(env) || env.cx.view.are_single_partition(keys)
+        } else if env.quorums.has_primary
+            || is_alone(env)
+            || env.cx.view.are_single_partition(round.snapshot.objects.keys())
         {
             RoundState::Ready(round, Check::Unneeded)
         } else if self.offer_policy.allows(env, &self.proposer.term, &round.waiters) {
             RoundState::Ready(round, Check::Offer)
         } else {
+            self.guard_majority_read(env, replica, &mut round);
             let read = MajorityRead::begin(env, &mut self.proposer, &round);
             RoundState::ReadingMajority(round, read)
         }
@@ -225,18 +233,21 @@ impl Leader {
         let decide_alone = |it| self.proposer.decide_alone(env, replica, (head, it), &pending);
         let is_deferred = matches!(check, Check::Deferred) && entry.is_none();
         if is_deferred || is_alone && entry.as_ref().is_none_or(decide_alone) {
-            if self.requests.intents.has_open() {
-                self.requests.requeue(take_rechecks(&mut pending));
-            }
-            // A lone replica's entry is decided only once it is durable.
-            let depends_on = if env.quorums.is_single() { env.owned().newest() } else { Seq(0) };
-            for reply in pending {
-                reply.send(env, 1, depends_on);
-            }
+            guard::end(env, &mut round, &check);
+            self.reply_at_once(env, pending);
             return RoundState::Idle;
         }
+        let pauses = may_pause && read_serial.is_some() && self.requests.cold_len() > cold_before;
+        match &entry {
+            Some(_) if matches!(check, Check::Majority(_)) => {}
+            Some(entry) if round.needs_guard => {
+                self.guard_entry(env, replica, &mut round, (&**entry, basis.as_deref()))
+            }
+            None if pauses => {}
+            Some(_) | None => guard::end(env, &mut round, &check),
+        }
         let mut next = basis.filter(|_| !pending.is_empty()).map_or(RoundState::Idle, |keys| {
-            RoundState::Offered(Offer::new(env, head, Basis { serial, keys }))
+            RoundState::Offered(Offer::new(env, head, Basis { serial, keys }, round.guard))
         });
         if let Some(entry) = entry {
             self.proposer.abridge_to(large_values.abridge(&entry));
@@ -244,13 +255,25 @@ impl Leader {
         } else if read_serial.is_none() {
             self.proposer.broadcast_by(env.now());
         } else if let Check::Majority(read) = check
-            && may_pause
-            && self.requests.cold_len() > cold_before
+            && pauses
         {
             next = RoundState::Paused(round, read, head.id);
         }
         self.replies.push(pending, &self.proposer, serial, next.offer().is_some());
         next
+    }
+
+    /// Sends the replies of a round that needs no other replica.
+    #[inline]
+    fn reply_at_once(&mut self, env: &mut Env<'_, '_>, mut pending: Vec<PendingReply>) {
+        if self.requests.intents.has_open() {
+            self.requests.requeue(take_rechecks(&mut pending));
+        }
+        // A lone replica's entry is decided only once it is durable.
+        let depends_on = if env.quorums.is_single() { env.owned().newest() } else { Seq(0) };
+        for reply in pending {
+            reply.send(env, 1, depends_on);
+        }
     }
 
     /// Acts on the first answer to an offer.

@@ -105,6 +105,18 @@ impl Acceptor {
         self.store(env);
     }
 
+    pub(crate) fn has_guards(&self) -> bool {
+        self.state.has_guards
+    }
+
+    /// Records that a restart may make this replica forget a guard.
+    pub(crate) fn note_guard(&mut self, env: &mut Env<'_, '_>) {
+        if !self.state.has_guards && env.quorums.has_doubts() {
+            self.state.has_guards = true;
+            self.store(env);
+        }
+    }
+
     /// Promises to reject lower ballots.
     pub(crate) fn promise(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
         assert!(ballot >= self.state.promised, "a promise is never taken back");

@@ -27,7 +27,7 @@ use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::consensus::{
-    Append, Ballot, Basis, Body, Done, Envelope, Phase, Task, VoterStatus,
+    Abridged, Append, Ballot, Basis, Body, Done, Envelope, GuardId, Phase, Task, VoterStatus,
 };
 use crate::shard::replica::{Duty, HeldReads};
 use crate::time::{Mono, earliest};
@@ -82,6 +82,8 @@ pub(super) struct Replica {
     /// The last ballot whose leader stepped down, and the successor that it named.
     handed_off: Option<(Ballot, NodeId)>,
     last_vote: LastVote,
+    /// Whether it needs a barrier to end a guard from before its start.
+    has_forgotten_guard: bool,
     /// When it last began to follow a new ballot.
     following_since: Mono,
     election: Election,
@@ -149,14 +151,7 @@ impl ConsensusLog {
         let leading = self.leader.as_ref().and_then(|leader| leader.deadline(has_primary));
         let watching = (has_primary && self.leader.is_none()).then(|| env.now().plus_ms(POLL_MS));
         replica.last_vote = last_vote::settle(env, &mut replica.acceptor, &replica.follower);
-        let doubt = env
-            .quorums
-            .has_doubts()
-            .then(|| last_vote::doubt(&replica.acceptor, &replica.follower));
-        if let Some(owned) = env.cx.partitions.owned_mut(env.partition) {
-            owned.doubt = doubt.unwrap_or_default();
-            owned.close_rounds(replica.follower.latest());
-        }
+        replica.update_partition(env);
         let settling = match replica.last_vote {
             LastVote::Recent(due) => Some(due),
             LastVote::Settled | LastVote::Applied | LastVote::Pending => None,
@@ -301,12 +296,36 @@ impl Replica {
         if let Some((open, (ballot, entry))) = env.open_rounds().zip(acceptor.vote()) {
             open.on_entry(*ballot, entry);
         }
+        let has_forgotten_guard = acceptor.has_guards() && env.quorums.has_doubts();
+        if has_forgotten_guard && let Some(owned) = env.open_rounds() {
+            owned.locks.guards.assume_forgotten();
+        }
         Self {
             highest: acceptor.promised(),
+            has_forgotten_guard,
             acceptor,
             election: Election::new(env),
             ..Self::default()
         }
+    }
+
+    /// Tells the partition what plain requests must still wait for.
+    #[inline]
+    fn update_partition(&mut self, env: &mut Env<'_, '_>) {
+        let doubt =
+            env.quorums.has_doubts().then(|| last_vote::doubt(&self.acceptor, &self.follower));
+        let Some(owned) = env.cx.partitions.owned_mut(env.partition) else { return };
+        let had_guards = !owned.locks.guards.is_empty();
+        if self.has_forgotten_guard {
+            // The log may have no majority without this replica, and writes must go on.
+            if self.acceptor.ticket().is_some() {
+                owned.locks.guards.end_forgotten();
+            }
+            self.has_forgotten_guard = owned.locks.guards.is_forgotten();
+        }
+        owned.doubt = doubt.unwrap_or_default();
+        owned.close_rounds(self.follower.latest());
+        env.cx.partitions.has_unlocked |= had_guards;
     }
 
     pub(super) fn may_lead(&self, env: &Env<'_, '_>) -> bool {
@@ -364,7 +383,10 @@ impl Replica {
 
     /// Whether a message can be handled now. An abridged entry must first get its values.
     fn is_ready_for(&mut self, env: &mut Env<'_, '_>, body: &mut Body, arrived: Mono) -> bool {
-        let Body::Abridged(abridged) = body else { return true };
+        let (Body::Abridged(abridged) | Body::Guarded(_, abridged)) = body else { return true };
+        if abridged.omitted.is_empty() {
+            return true;
+        }
         if let Some(open) = env.open_rounds() {
             open.on_append(&abridged.append);
         }
@@ -404,10 +426,9 @@ impl Replica {
             }
             Body::Append(append) => self.on_append(env, from, append, None),
             Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
-            Body::Abridged(abridged) => {
-                let (append, basis) = unchanged::unpack(env, *abridged);
-                self.on_append(env, from, append, basis);
-            }
+            Body::Abridged(it) => self.on_abridged(env, from, *it, None),
+            Body::Guarded(number, it) => self.on_abridged(env, from, *it, Some(number)),
+            Body::GuardEnded(id) => env.end_guard(id),
             Body::NeedsValues => leader.iter_mut().for_each(|it| it.on_needs_values(from, at)),
             Body::Verdict { ballot, serial, agrees } => {
                 if let Some(leader) = leader {
@@ -545,6 +566,31 @@ impl Replica {
         self.follower.on_append(env, &mut self.acceptor, from, (append, basis));
     }
 
+    /// With the number of a `guard`, it first locks the keys of the round (`leader/guard.rs`).
+    fn on_abridged(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        from: NodeId,
+        it: Abridged,
+        guard: Option<u64>,
+    ) {
+        let (append, basis) = if guard.is_some() && it.omitted.is_empty() {
+            (it.append, it.basis)
+        } else {
+            unchanged::unpack(env, it)
+        };
+        if let Some(number) = guard.filter(|_| append.ballot >= self.highest)
+            && let Some(owned) = env.cx.partitions.owned_mut(env.partition)
+        {
+            let read = append.read.iter().flat_map(|(_, keys)| keys.iter()).map(|it| &it.0);
+            let offered = basis.iter().flat_map(|it| &it.keys).map(|it| &it.key);
+            let index = append.head.id.index + u64::from(append.phase == Phase::Decided);
+            owned.guard(GuardId { ballot: append.ballot, number }, index, read.chain(offered));
+            self.acceptor.note_guard(env);
+        }
+        self.on_append(env, from, append, basis);
+    }
+
     /// Reads have waited for the fate of a vote `since` then. Asks the leader about it, and takes
     /// over from one that stays silent.
     fn hasten_decision(&mut self, env: &mut Env<'_, '_>, since: Mono) -> Option<Box<Leader>> {
@@ -593,7 +639,10 @@ impl Replica {
 
     fn needs_ballot(&self, quorums: &Quorums<'_>) -> bool {
         let awaits_handover = quorums.target.is_some() && self.handed_over != quorums.joint_epoch();
-        self.acceptor.ticket().is_some() || awaits_handover || self.last_vote == LastVote::Pending
+        self.acceptor.ticket().is_some()
+            || awaits_handover
+            || self.last_vote == LastVote::Pending
+            || self.has_forgotten_guard
     }
 
     /// Only a leader can say where the log ends, and so whether torn trees are whole again. Asks an
@@ -623,6 +672,7 @@ impl Replica {
         let is_pending = self.last_vote == LastVote::Pending;
         let awaits_owners = self.acceptor.ticket().is_none()
             && !is_pending
+            && !self.has_forgotten_guard
             && quorums.current.contains(&env.me)
             && quorums.new_owners().next().is_some();
         if awaits_owners && !quorums.reports_handover(env.me) {

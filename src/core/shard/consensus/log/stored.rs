@@ -1,11 +1,12 @@
 //! The encodings of an acceptor's record.
 //!
 //! The first entry of the record holds the [`State`]. Below feature level 5 it is in postcard
-//! encoding. From then on it has the same fields in the same order, with three differences:
+//! encoding. From then on it has the same fields in the same order, with four differences:
 //!
 //! - Tokens, actors, timestamps and request fingerprints are u64, because varints of that size are
 //!   slow.
 //! - Each ballot after the promise is optional, and absent if it equals the promise.
+//! - A last byte is present only if the replica has had guards.
 //! - Each payload is optional. A large one is absent, and is the next entry of the record instead,
 //!   with its key's token in place of a request id. The store can then share it with the record
 //!   that applies the vote (`store/table/values.rs`).
@@ -38,6 +39,9 @@ pub(crate) struct State {
     pub(crate) promised: Ballot,
     pub(crate) vote: Option<Vote>,
     pub(crate) is_lost: bool,
+    /// Whether the replica has ever locked keys for a round (`leader/guard.rs`).
+    #[serde(skip)]
+    pub(crate) has_guards: bool,
 }
 
 struct Writer {
@@ -65,7 +69,7 @@ impl State {
         let has_vote = reader.take()?;
         let vote =
             if has_vote { Some((reader.ballot()?, Arc::new(reader.log_entry()?))) } else { None };
-        Some(Self { promised, vote, is_lost: reader.take()? })
+        Some(Self { promised, vote, is_lost: reader.take()?, has_guards: !reader.bytes.is_empty() })
     }
 
     /// The object of its record below feature level 5.
@@ -88,6 +92,9 @@ impl State {
             writer.log_entry(entry);
         }
         writer.flag(self.is_lost);
+        if self.has_guards {
+            writer.flag(true);
+        }
         (writer.bytes, writer.values)
     }
 }
@@ -301,7 +308,7 @@ mod tests {
         };
         let items = vec![item.clone(), ReplicaItem { dots: Vec::new(), stamp: None, ..item }];
         let vote = Some((ballot(9), Arc::new(LogEntry { head, items, adds: true })));
-        State { promised: ballot(9), vote, is_lost: true }
+        State { promised: ballot(9), vote, is_lost: true, has_guards: false }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::consensus::{Abridged, Append, Basis, Body, LogEntry, OmittedValue};
+use crate::shard::protocol::consensus::{Abridged, Append, Basis, LogEntry, OmittedValue};
 
 /// The large values that a round has read, with their dots.
 #[derive(Debug, Default)]
@@ -63,9 +63,9 @@ impl AbridgedEntry {
         append.entry.is_some() && append.head == self.entry.head
     }
 
-    /// The message that replaces such a broadcast. An offer has a `basis`.
-    pub(crate) fn message(&self, append: Append, basis: Option<Arc<Basis>>) -> Body {
+    /// What replaces such a broadcast. An offer has a `basis`.
+    pub(crate) fn message(&self, append: Append, basis: Option<Arc<Basis>>) -> Box<Abridged> {
         let append = Append { entry: Some(Arc::clone(&self.entry)), ..append };
-        Body::Abridged(Box::new(Abridged { append, basis, omitted: self.omitted.clone() }))
+        Box::new(Abridged { append, basis, omitted: self.omitted.clone() })
     }
 }

@@ -3,6 +3,10 @@
 //! One that writes nothing checks that its keys are unchanged, which needs no disk. Any other is
 //! prepared in all partitions at once, decided at its home, and then resolved. The client usually
 //! gets its reply before that last round, because reads of a locked key wait.
+//!
+//! A replica that has lost its disk makes up for its locks only for `PREPARE_MS_MAX`. So an attempt
+//! that was slow to prepare checks its keys once more when all are locked. That finds any plain
+//! write that was acknowledged before, and the client of a later one cannot read an old value.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +24,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
 use crate::shard::protocol::encode;
-use crate::shard::protocol::steps::{Action, Home, Part, Resolution, Step};
+use crate::shard::protocol::steps::{Action, Home, Part, Permit, Resolution, Step};
 use crate::time::Mono;
 
 /// A transaction with more work replies only when it is applied, or its client's next read could
@@ -50,6 +54,7 @@ enum Phase {
     Validating,
     Locking,
     Preparing { since: Mono },
+    Rechecking,
     Deciding,
     Resolving,
 }
@@ -145,12 +150,13 @@ impl Commit {
         let keys = parts.iter().map(|(_, (keys, _))| keys.len()).sum();
         rounds.allow_for(parts.len(), keys, parts.iter().map(|(_, (_, it))| it.bytes()).sum());
         let is_locking = self.phase == Phase::Locking;
+        let is_quick = rounds.work_ms() <= QUICK_WORK_MS_MAX;
         for (partition, (keys, part)) in parts {
             self.keys.insert(partition, keys.clone());
             // Only an intent orders a plain write of one key with a plain read of another.
             if partition == self.home.partition
                 && !is_locking
-                && (keys.len() == 1 || keys.iter().all(|key| cx.view.is_linearizable(key.bucket)))
+                && (keys.len() == 1 && is_quick || !has_plain_writes(cx, &keys))
             {
                 self.home_part = Some(part);
                 continue;
@@ -188,7 +194,14 @@ impl Commit {
                 Progress::Finished(self.take_reply())
             }
             Phase::Locking => Progress::Locked,
-            Phase::Preparing { since } => self.decide(cx, shared, since),
+            Phase::Preparing { .. } | Phase::Rechecking if shared.1.left_ms(cx.now.mono) == 0 => {
+                Progress::TooSlow
+            }
+            // The other half is left for a decision that carries the home's part.
+            Phase::Preparing { since } if cx.now.mono.ms_since(since) > PREPARE_MS_MAX / 2 => {
+                self.recheck(cx, shared)
+            }
+            Phase::Preparing { .. } | Phase::Rechecking => self.decide(cx, shared),
             Phase::Deciding => self.resolve(cx, shared),
             Phase::Resolving => {
                 shared.1.tell(cx, self.home.partition, Action::Forget);
@@ -197,16 +210,32 @@ impl Commit {
         }
     }
 
-    fn decide(
-        &mut self,
-        cx: &mut Context<'_>,
-        (subject, rounds): Shared<'_>,
-        since: Mono,
-    ) -> Progress {
-        let (now, home) = (cx.now.mono, self.home.partition);
-        if rounds.left_ms(now) == 0 || now.ms_since(since) > PREPARE_MS_MAX.max(rounds.work_ms()) {
-            return Progress::TooSlow;
+    /// Locks the home's key if that is still free, and otherwise has all versions compared again.
+    fn recheck(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+        let (home, keys) = (self.home, &self.keys[&self.home.partition]);
+        if let Some(part) = self.home_part.take_if(|_| has_plain_writes(cx, keys)) {
+            let action = Action::Prepare { permit: rounds.permit(home.partition), home, part };
+            rounds.ask(cx, home.partition, subject.step(rounds.attempt, keys.clone(), action));
+            return Progress::Waiting;
         }
+        for (&partition, keys) in &self.keys {
+            if has_plain_writes(cx, keys) {
+                // A repeated prepare only compares. Without a permit it cannot store an intent.
+                let action =
+                    Action::Prepare { permit: Permit::default(), home, part: Part::default() };
+                rounds.ask(
+                    cx,
+                    partition,
+                    Step { keys: keys.clone(), ..Step::new(rounds.attempt, action) },
+                );
+            }
+        }
+        self.phase = Phase::Rechecking;
+        Progress::Waiting
+    }
+
+    fn decide(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+        let home = self.home.partition;
         let keys = self.keys.remove(&home).expect("the home takes part");
         let action = Action::Commit {
             permit: rounds.permit(home),
@@ -247,7 +276,11 @@ impl Commit {
             }
             Phase::Deciding if is_unknown => "the partition of its first key did not confirm it",
             Phase::Resolving => "it is committed, but a partition has not applied it in time",
-            Phase::Validating | Phase::Locking | Phase::Preparing { .. } | Phase::Deciding => {
+            Phase::Validating
+            | Phase::Locking
+            | Phase::Preparing { .. }
+            | Phase::Rechecking
+            | Phase::Deciding => {
                 return None;
             }
         };
@@ -262,6 +295,10 @@ impl Commit {
         }
         Some(reply)
     }
+}
+
+fn has_plain_writes(cx: &Context<'_>, keys: &[Key]) -> bool {
+    !keys.iter().all(|key| cx.view.is_linearizable(key.bucket))
 }
 
 /// Whether the client may go on to read in a way that does not wait for intents.

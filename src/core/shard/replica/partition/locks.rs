@@ -4,10 +4,13 @@
 //! not. It is free again once that entry can no longer be decided, or the log is applied up to a
 //! ledger without the intent. Repair may bring that ledger ahead of the transaction's values.
 //!
+//! A transaction within the partition locks its keys for one round instead (`guard.rs`).
+//!
 //! Nothing here is stored. A restart reads the ledger and the replica's vote.
 //! `replication/holds/` makes plain requests wait for these locks.
 
 use super::Partition;
+use super::guard::Guards;
 use crate::causality::{Dot, Object, PartitionClock, RoundId};
 use crate::hash::{BucketId, Token};
 use crate::ordering::OrderBy;
@@ -20,7 +23,8 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
     holders: Vec<Holder>,
-    /// The number of the last holder.
+    pub(crate) guards: Guards,
+    /// The number of the last holder or guard.
     newest: u64,
     /// The ledger is still on disk, or corrupt.
     pub(crate) is_unread: bool,
@@ -60,7 +64,7 @@ impl Locks {
     /// Whether no key is locked, which is all that most requests need to ask.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.holders.is_empty() && !self.is_unread
+        self.holders.is_empty() && !self.is_unread && self.guards.is_empty()
     }
 
     /// Whether one of these keys may be locked.
@@ -74,13 +78,19 @@ impl Locks {
         self.newest
     }
 
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.newest += 1;
+        self.newest
+    }
+
     /// Whether one of these keys still has a lock from when [`Locks::newest`] was `number`.
     pub(crate) fn cover_up_to(&self, keys: Keys, number: u64) -> bool {
-        self.holders.iter().filter(|it| it.number <= number).any(|holder| match keys {
-            Keys::At(token) => holder.at(token).next().is_some(),
-            Keys::Of(bucket) => holder.locks.iter().any(|lock| lock.bucket == bucket),
-            Keys::All => true,
-        })
+        self.guards.cover_up_to(keys, number)
+            || self.holders.iter().filter(|it| it.number <= number).any(|holder| match keys {
+                Keys::At(token) => holder.at(token).next().is_some(),
+                Keys::Of(bucket) => holder.locks.iter().any(|lock| lock.bucket == bucket),
+                Keys::All => true,
+            })
     }
 
     /// The number of intents in the stored ledger.
@@ -95,6 +105,7 @@ impl Locks {
 
     /// Locks the keys of the intents that an entry proposes.
     pub(super) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {
+        self.guards.on_entry(ballot, &entry.head);
         let Some(ledger) = Ledger::item_in(entry).and_then(|it| Ledger::of(&it.object)) else {
             return;
         };
@@ -125,6 +136,7 @@ impl Locks {
 
     /// Frees what the log has passed. It is `applied` up to this ballot and index, if known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
+        self.guards.release(clock, applied);
         let position = clock.log_position();
         self.holders.retain(|holder| match holder.stage {
             Stage::Proposed(at, last) => applied < Some(at) && clock.base_of(last.actor) < last.seq,
@@ -148,8 +160,8 @@ impl Locks {
         }
         // A write that slipped in between two attempts would fail the second one too.
         let earlier = self.holders.iter().find(|it| it.id.age == id.age).map(|it| it.number);
-        self.newest += 1;
-        self.holders.push(Holder { id, number: earlier.unwrap_or(self.newest), locks, stage });
+        let number = earlier.unwrap_or_else(|| self.next_number());
+        self.holders.push(Holder { id, number, locks, stage });
         self.holders.last_mut().expect("it was just added")
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod doubt;
 pub(crate) mod dropped;
 mod expired;
 pub(crate) mod expiry;
+mod guard;
 #[cfg(test)]
 mod laws;
 pub(crate) mod locks;

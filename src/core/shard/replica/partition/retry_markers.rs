@@ -118,6 +118,11 @@ impl RetryMarkers {
         !self.barrier.1 && self.markers.values().any(|stage| matches!(stage, Stage::Open(_)))
     }
 
+    /// The number of the last barrier that has begun.
+    pub(super) fn last_barrier(&self) -> u32 {
+        self.barrier.0
+    }
+
     /// Returns the number of the barrier.
     pub(crate) fn begin_barrier(&mut self) -> u32 {
         self.barrier = (self.barrier.0 + 1, true);

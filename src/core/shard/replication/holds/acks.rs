@@ -55,7 +55,9 @@ impl LockedReplicas {
     ) -> bool {
         let is_locked = |node: &NodeId| self.0.contains(node);
         let has_stored = |node: &&NodeId| view.is_me(**node) || replicas.has_answered(**node);
+        // A sloppy quorum without a majority of the replicas is not ordered with the log anyway.
         set.iter().any(is_locked)
+            && 2 * set.iter().filter(has_stored).count() > set.len()
             && Quorum::new(view, demand, set).awaits_intents()
             && 2 * set.iter().filter(has_stored).filter(|it| !is_locked(it)).count() < set.len()
     }

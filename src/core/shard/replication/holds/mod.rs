@@ -1,4 +1,4 @@
-//! Orders plain reads and writes with transactions across partitions, which they would bypass.
+//! Orders plain reads and writes with transactions on several keys, which they would bypass.
 //!
 //! A majority of the replicas locks each key of such a transaction (`replica/partition/locks.rs`).
 //! So every quorum has a replica that knows the lock, and that replica holds back its answer.
@@ -11,7 +11,7 @@
 //!
 //! A replica that has lost its disk still acknowledges writes, although it has lost its locks too.
 //! It treats every key as locked for `PREPARE_MS_MAX`. By then a transaction that relied on it has
-//! locked all its keys or given up.
+//! locked all its keys, or will check them again (`features/spanning/commit.rs`).
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
 
@@ -111,7 +111,10 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
             }
             HeldRequest::Ack(..) if !is_owned => {}
             _ if !held.waits.is_empty() => cx.held.queue.push(held),
-            HeldRequest::Ack(call, depends_on) => cx.ack(depends_on, held.from, call, None),
+            // A crash must not take back the vote that has ended a guard.
+            HeldRequest::Ack(call, put) => {
+                cx.ack(put.max(cx.partitions.newest), held.from, call, None)
+            }
             HeldRequest::Read(mut read) => {
                 read.set_left_ms(remaining_ms_floor(now, held.until));
                 reads.push((held.from, *read));

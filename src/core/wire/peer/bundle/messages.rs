@@ -13,8 +13,8 @@ use crate::causality::{Actor, Dot, Dots, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
-    Append, Basis, Body, Done, EntryId, Envelope, Head, Job, KeyBasis, LogEntry, Phase, Progress,
-    Stamp, Task, VoterStatus, Window,
+    Abridged, Append, Basis, Body, Done, EntryId, Envelope, Head, Job, KeyBasis, LogEntry, Phase,
+    Progress, Stamp, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -27,6 +27,7 @@ const APPEND: u8 = 4;
 /// The `Progress` of a voter that lacks no writes.
 const VOTE: u8 = 5;
 const DECIDED: u8 = 6;
+const GUARDED: u8 = 7;
 
 /// The usual size of a message, and of an item of an entry, without keys and values.
 const MESSAGE_BYTES: usize = 96;
@@ -62,8 +63,13 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
         {
             out.put(&EVALUATED).put(call).put(written).postcard(result);
         }
-        Body::Append(append) if append.lags.is_none() => put_append(append, None, out),
-        Body::Offer(append, basis) if append.lags.is_none() => put_append(append, Some(basis), out),
+        Body::Append(append) if append.lags.is_none() => put_append(append, None, out.put(&APPEND)),
+        Body::Offer(append, basis) if append.lags.is_none() => {
+            put_append(append, Some(basis), out.put(&APPEND))
+        }
+        Body::Guarded(number, it) if it.append.lags.is_none() && it.omitted.is_empty() => {
+            put_append(&it.append, it.basis.as_deref(), out.put(&GUARDED).put(number));
+        }
         Body::Progress(Progress {
             ballot,
             serial,
@@ -113,6 +119,17 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
             Some(basis) => Envelope::boxed(partition, Body::Offer(take_append(input), basis)),
             None => Envelope::boxed(partition, Body::Append(take_append(input))),
         }),
+        GUARDED => {
+            let number = input.take();
+            input.section(|input| {
+                let it = Abridged {
+                    basis: input.take(),
+                    append: take_append(input),
+                    omitted: Vec::new(),
+                };
+                Envelope::boxed(partition, Body::Guarded(number, Box::new(it)))
+            })
+        }
         VOTE => {
             let progress = Progress {
                 ballot: input.take(),
@@ -168,7 +185,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
 }
 
 fn put_append(append: &Append, basis: Option<&Basis>, out: &mut Encoder) {
-    out.put(&APPEND).section(|out| {
+    out.section(|out| {
         out.put(&basis.is_some());
         if let Some(basis) = basis {
             out.put(basis);

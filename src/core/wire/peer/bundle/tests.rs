@@ -10,8 +10,8 @@ use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
-    Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase, Progress,
-    Task, VoterStatus, Window,
+    Abridged, Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase,
+    Progress, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -78,12 +78,15 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
     let result = Evaluated::of(Value::bulk(value));
     let reply = Evaluated { events: vec![(PartitionId(1), last)], ..result }.into_reply();
     let done = |reply| Body::Done { call, result: Done::Reply(Box::new(reply)) };
+    let guarded =
+        Abridged { append: append.clone(), basis: Some(Arc::clone(&basis)), omitted: Vec::new() };
     let bodies = [
         Body::Submit { call, left_ms: 1, avoid: Vec::new(), job: transaction(last) },
         Body::Submit { call, left_ms: 2_000, avoid: vec![PEER], job },
         Body::Append(Append { lags: Some(Vec::new()), ..append.clone() }),
         Body::Append(Append { entry: None, phase: Phase::Decided, ..append.clone() }),
         Body::Offer(append, basis),
+        Body::Guarded(number, Box::new(guarded)),
         Body::Progress(Progress { status: VoterStatus::NotReady, ..progress.clone() }),
         Body::Progress(progress),
         Body::Decided(id),

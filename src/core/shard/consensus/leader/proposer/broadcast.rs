@@ -12,7 +12,7 @@ use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::leader::offer::Offer;
 use crate::shard::consensus::leader::round::RoundState;
 use crate::shard::consensus::unchanged::AbridgedEntry;
-use crate::shard::protocol::consensus::{Append, Body, EntryId, LogEntry, Phase};
+use crate::shard::protocol::consensus::{Abridged, Append, Body, EntryId, LogEntry, Phase};
 use crate::time::{Mono, earliest};
 
 /// The shortest time after which an entry or a read is sent again, in milliseconds, ...
@@ -212,7 +212,16 @@ impl Broadcaster {
                 match (round.offer(), abridged) {
                     (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
                     (Some(offer), None) => offer.send(env, node, append),
-                    (None, Some(entry)) => env.send(node, entry.message(append, None)),
+                    (None, Some(entry)) => {
+                        env.send(node, Body::Abridged(entry.message(append, None)))
+                    }
+                    (None, None)
+                        if let Some(id) = round.guard_of_read()
+                            && append.read.is_some() =>
+                    {
+                        let it = Abridged { append, basis: None, omitted: Vec::new() };
+                        env.send(node, Body::Guarded(id.number, Box::new(it)));
+                    }
                     (None, None) => env.send(node, Body::Append(append)),
                 }
             }

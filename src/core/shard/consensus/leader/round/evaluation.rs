@@ -97,6 +97,11 @@ impl<'a> Evaluation<'a> {
         }
     }
 
+    /// Leaves every undeclared key to the next round, which will have a guard.
+    pub(super) fn keep_to_declared_keys(&mut self) {
+        self.workspace.is_unguarded = true;
+    }
+
     /// Whether the entry and the turn have room for another request.
     pub(crate) fn takes_more(&self) -> bool {
         self.workspace.bytes() < LOG_SLOT_BYTES && self.workspace.steps < TURN_STEPS

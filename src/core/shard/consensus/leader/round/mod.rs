@@ -17,6 +17,7 @@ mod snapshot_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::guard;
 use super::offer::Offer;
 use super::proposer::{Proposer, Term};
 use super::replies::PendingReply;
@@ -25,7 +26,7 @@ use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::shard::consensus::commands::{self, RoundIds};
 use crate::shard::consensus::env::Env;
-use crate::shard::protocol::consensus::{Done, EntryId, Job, Task};
+use crate::shard::protocol::consensus::{Done, EntryId, GuardId, Job, Task};
 pub(super) use evaluation::Evaluation;
 pub(super) use local_read::{LocalRead, ReadStop};
 pub(super) use majority_read::{MajorityRead, Snapshot};
@@ -54,6 +55,9 @@ pub(super) struct Round {
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
+    /// The lock on its keys, and whether a request that has run needs one (`leader/guard.rs`).
+    pub(super) guard: Option<GuardId>,
+    pub(super) needs_guard: bool,
 }
 
 /// How the leader checks that its copy lacks no plain write. Such writes bypass the log.
@@ -76,6 +80,8 @@ impl RoundState {
         if let Self::Paused(mut paused, read, parent) = self
             && parent == head
             && paused.has_read_for(&round, read.serial)
+            && (paused.guard.is_some()
+                || !round.waiters.iter().any(|it| guard::is_needed(env, &it.job.task)))
             && !local_read.needs_listing()
         {
             sometimes!("requests that had waited for pages kept their majority read");
@@ -120,6 +126,10 @@ impl RoundState {
         if let Self::ReadingMajority(_, read) = self { Some(read) } else { None }
     }
 
+    pub(super) fn guard_of_read(&self) -> Option<GuardId> {
+        if let Self::ReadingMajority(round, _) = self { round.guard } else { None }
+    }
+
     pub(super) fn offer(&self) -> Option<&Offer> {
         if let Self::Offered(offer) = self { Some(offer) } else { None }
     }
@@ -150,7 +160,7 @@ impl Round {
             }
             keys
         });
-        Box::new(Self { waiters, wanted, snapshot: Snapshot::default(), corrupt: BTreeSet::new() })
+        Box::new(Self { waiters, wanted, ..Self::default() })
     }
 
     fn wants_value(&self, key: &Key) -> bool {
@@ -169,6 +179,9 @@ impl Round {
         let mut pending = Vec::with_capacity(self.waiters.len());
         let (mut waiters, mut unfinished) = (self.waiters.drain(..), None);
         let round_trip_ms = env.round_trip_ms();
+        if matches!(check, Check::Majority(_)) && self.guard.is_none() && env.names_rounds() {
+            evaluation.keep_to_declared_keys();
+        }
         while evaluation.takes_more()
             && let Some(waiter) = waiters.next()
         {
@@ -203,6 +216,7 @@ impl Round {
                     break;
                 }
                 Ok(Some(reply)) => {
+                    self.needs_guard |= guard::is_needed(env, &waiter.job.task);
                     let reply = PendingReply::new(&waiter, reply, evaluation.take_key_events());
                     let step = waiter.job.task.step();
                     let needs_recheck =

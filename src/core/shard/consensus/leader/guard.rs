@@ -1,0 +1,106 @@
+//! Isolates a transaction on several keys of one partition from plain writes, with no extra round.
+//!
+//! A plain write that a round has missed is ordered after it. If that write were acknowledged
+//! before the round is decided, its client could go on to read the old value of another key. So
+//! such a round has a *guard*: a replica locks the round's keys, as for an intent, before it
+//! answers the majority read or checks the offer, and the leader does so from its own read on.
+//! These replicas are a majority. Every quorum write therefore reaches one of them in time to be
+//! seen, or waits there until the round's entry is decided or can no longer be. That holds
+//! whichever leader decides it.
+//!
+//! Guards exist only in memory (`replica/partition/guard.rs`). Before its first one counts, a
+//! replica notes in its acceptor record that it has guards. After a restart it then locks every
+//! key until the log has answered a barrier. One of two replicas does not, because it must serve
+//! reads without the other. `replication/holds/` has the rule for a lost disk.
+
+use super::Leader;
+use super::round::{Check, Round};
+use crate::api::Command;
+use crate::hash::Key;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::consensus::env::Env;
+use crate::shard::consensus::log::Replica;
+use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task};
+
+/// Whether a task is a transaction on several keys, of which plain writes can reach some.
+#[inline]
+pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
+    matches!(task.command(), Some(Command::Transaction(it)) if it.keys.len() > 1)
+        && meets_plain_writes(env, task)
+}
+
+fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
+    env.names_rounds() && task.keys().any(|key| env.cx.view.orders_writes(key))
+}
+
+impl Leader {
+    /// Guards a round whose local read takes several steps. A script may yet use more keys.
+    pub(super) fn guard_local_read(&mut self, env: &mut Env<'_, '_>, round: &mut Round) {
+        let tasks = || round.waiters.iter().map(|waiter| &waiter.job.task);
+        let may_be_needed =
+            |it: &Task| is_needed(env, it) || it.has_script() && meets_plain_writes(env, it);
+        if round.guard.is_none() && tasks().any(may_be_needed) {
+            round.guard = Some(self.guard(env, None, tasks().flat_map(Task::keys)));
+        }
+    }
+
+    /// Guards a round that is about to read a majority, if it needs that.
+    pub(super) fn guard_majority_read(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        round: &mut Round,
+    ) {
+        if round.waiters.iter().any(|waiter| is_needed(env, &waiter.job.task)) {
+            round.guard = Some(self.guard(env, round.guard, round.snapshot.objects.keys()));
+            replica.acceptor.note_guard(env);
+        } else if let Some(id) = round.guard.take() {
+            env.end_guard(id);
+        }
+    }
+
+    /// Guards a round that proposes an entry without a majority read.
+    pub(super) fn guard_entry(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        replica: &mut Replica,
+        round: &mut Round,
+        (entry, basis): (&LogEntry, Option<&[KeyBasis]>),
+    ) {
+        round.guard = Some(match basis {
+            Some(keys) => self.guard(env, round.guard, keys.iter().map(|it| &it.key)),
+            None => self.guard(env, round.guard, entry.items.iter().map(|it| &it.key)),
+        });
+        replica.acceptor.note_guard(env);
+    }
+
+    /// Locks keys at the leader's own replica, under the round's `earlier` guard if it has one.
+    fn guard<'k>(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        earlier: Option<GuardId>,
+        keys: impl Iterator<Item = &'k Key>,
+    ) -> GuardId {
+        self.guards += 1;
+        let id =
+            earlier.unwrap_or(GuardId { ballot: self.proposer.term.ballot, number: self.guards });
+        let parent = self.newest_entry().expect("a round follows an entry").head.id;
+        if let Some(owned) = env.open_rounds().filter(|_| !planted(ExtraBug::LeaderHasNoGuard)) {
+            owned.guard(id, parent.index + 1, keys);
+        }
+        id
+    }
+}
+
+/// Ends the guard of a round that has no entry to wait for.
+#[inline]
+pub(super) fn end(env: &mut Env<'_, '_>, round: &mut Round, check: &Check) {
+    let Some(id) = round.guard.take() else { return };
+    env.end_guard(id);
+    if matches!(check, Check::Majority(_)) {
+        let (view, me) = (env.cx.view, env.me);
+        for node in env.quorums.members().filter(|&node| node != me && view.reaches(node)) {
+            env.send(node, Body::GuardEnded(id));
+        }
+    }
+}
