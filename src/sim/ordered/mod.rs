@@ -86,6 +86,7 @@ impl Ordered {
     pub(super) fn is_ordered(&self, key: &Key) -> bool {
         self.has_primary
             || bucket_of(key).is_some()
+            || crate::spanning::holds_functions(key)
             || [STAGING_BUCKET, CHUNK_BUCKET].contains(&key.bucket)
             || self.has_user_keys && !key.bucket.is_internal()
     }

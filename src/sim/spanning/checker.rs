@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use peerage_core::ordering::OrderBy;
 
-use super::model::{self, KEYS, Keyspace, WRONG_TYPE};
+use super::model::{self, CELLS, Keyspace, WRONG_TYPE};
 use crate::oracle::order::{Specification, Timing};
 
 /// Calls that a violation shows before the one that has no place.
@@ -44,7 +44,7 @@ pub(super) enum Role {
 struct State {
     keyspace: Keyspace,
     /// For each WATCH whose keys have not changed: whether it covers each key.
-    watches: BTreeMap<u64, [bool; KEYS.len()]>,
+    watches: BTreeMap<u64, [bool; CELLS.len()]>,
 }
 
 struct Search {
@@ -252,7 +252,7 @@ mod tests {
                 Call { role: Role::Commit(1), ..atomic(6, 7, "INCR a", "1") },
             ])
         };
-        assert_eq!(KEYS.map(commits_after), [false, false, true]);
+        assert_eq!(model::KEYS.map(commits_after), [false, false, true]);
     }
 
     #[test]

@@ -18,7 +18,8 @@ mod workload;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use peerage_core::hash::Key;
+use peerage_core::api::FUNCTIONS_BUCKET;
+use peerage_core::hash::{BucketId, Key};
 use rand::RngExt as _;
 
 use crate::clients::family::{self, ClientFamily};
@@ -123,6 +124,7 @@ impl SpanningClients {
     fn finish(&mut self, io: &mut Io<'_>, index: usize, sent: Sent) {
         let Sent { operation, began_us, nodes, result, may_be_applied } = sent;
         let (client, has_result) = (&mut self.each[index], result.is_some());
+        self.workload.has_library |= has_result && matches!(operation.form, Form::Function { .. });
         // A transaction after a WATCH is meant to fail often.
         let is_counted = !self.is_finished && !nodes.is_empty() && client.watch.is_none();
         if is_counted && operation.spans_partitions(io.truth) {
@@ -161,7 +163,12 @@ impl Sent {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
                 let is_fast =
                     step_us(io.env) <= FAST_STEP_US && io.env.options.log.extras.flooders == 0;
-                if error.starts_with("CROSSSLOT") || is_fast && is_calm_since(io, self.began_us) {
+                let lacks_function = error.starts_with("ERR Function not found")
+                    && matches!(operation.form, Form::Function { loads: false, .. });
+                if error.starts_with("CROSSSLOT")
+                    || lacks_function
+                    || is_fast && is_calm_since(io, self.began_us)
+                {
                     io.truth.violate(SERVED, format!("{self:?} got {error}"));
                 }
             }
@@ -280,6 +287,11 @@ fn step_us(env: &Env) -> u64 {
 fn is_calm_since(io: &mut Io<'_>, at_us: u64) -> bool {
     io.truth.sample_health(io.env, io.hosts);
     io.truth.health.is_calm_since(at_us.saturating_sub(RECOVERY_US))
+}
+
+/// Whether this is the key that `FUNCTION LOAD` writes.
+pub(super) fn holds_functions(key: &Key) -> bool {
+    key.bytes == "libraries" && key.bucket == BucketId::named(FUNCTIONS_BUCKET)
 }
 
 /// Creates the linearizable bucket, if the scenario has such clients.

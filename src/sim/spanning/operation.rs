@@ -3,7 +3,7 @@
 use peerage_core::hash::Key;
 
 use super::checker::{Call, Role};
-use super::model::{self, KEYS};
+use super::model::{self, CELLS, KEYS, MOVED};
 use crate::oracle::GroundTruth;
 use crate::resp::replies::Reply;
 use crate::resp::{Words, words};
@@ -30,6 +30,9 @@ pub(super) enum Kind {
     Strings,
     Lists,
     Sets,
+    Hashes,
+    SortedSets,
+    Streams,
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +59,11 @@ pub(super) enum Form {
     Commit(u64),
     /// A script that declares so many keys of the round, whether it uses them or not.
     Script(usize),
+    /// The same as a function, whose library it loads first until a call has succeeded.
+    Function {
+        declared: usize,
+        loads: bool,
+    },
     /// A script that is aborted after its commands.
     AbortedScript,
 }
@@ -63,6 +71,7 @@ pub(super) enum Form {
 impl Round {
     /// The real name of a key. Its prefix keeps the causal oracle away from it.
     pub(super) fn key(self, letter: &str) -> String {
+        let letter = if letter == MOVED { "a" } else { letter };
         let tag = if self.shares_tag && letter == "b" { "a" } else { letter };
         format!("log:{{{tag}span{}}}{letter}", self.number)
     }
@@ -73,11 +82,14 @@ impl Round {
             Kind::Strings => format!("GET {key}"),
             Kind::Lists => format!("LRANGE {key} 0 -1"),
             Kind::Sets => format!("SMEMBERS {key}"),
+            Kind::Hashes => format!("HVALS {key}"),
+            Kind::SortedSets => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+            Kind::Streams => format!("XRANGE {key} - +"),
         }
     }
 
     fn words(self, line: &str) -> Words {
-        let word = |it: &str| if KEYS.contains(&it) { self.key(it) } else { it.to_owned() };
+        let word = |it: &str| if CELLS.contains(&it) { self.key(it) } else { it.to_owned() };
         line.split(' ').map(word).collect()
     }
 }
@@ -102,13 +114,13 @@ impl Operation {
     /// Its pipeline. The last reply is its result.
     pub(super) fn pipeline(&self) -> Vec<Words> {
         let commands: Vec<Words> = self.commands.iter().map(|it| self.round.words(it)).collect();
-        let script = |declared: usize, end: &str| {
-            let mut words =
-                vec![String::from("EVAL"), format!("{SCRIPT}{end}"), declared.to_string()];
+        let call = |name: &str, code: String, declared: usize| {
+            let mut words = vec![name.to_owned(), code, declared.to_string()];
             words.extend(KEYS[..declared].iter().map(|it| self.round.key(it)));
             words.push(serde_json::to_string(&commands).expect("strings serialise to JSON"));
             vec![words]
         };
+        let script = |declared: usize, end: &str| call("EVAL", format!("{SCRIPT}{end}"), declared);
         let rest = match (self.form, &commands[..]) {
             (Form::Plain, [one, other]) => {
                 vec![[&[format!("M{}", one[0])], &one[1..], &other[1..]].concat()]
@@ -118,17 +130,20 @@ impl Operation {
                 [vec![words("MULTI")], commands, vec![words("EXEC")]].concat()
             }
             (Form::Script(declared), _) => script(declared, "return replies"),
+            (Form::Function { declared, .. }, _) => call("FCALL", String::from("run"), declared),
             (Form::AbortedScript, _) => script(1, "redis.pcall('flushall')"),
         };
-        let bucket = if self.round.is_linearizable {
+        let is_on_moved = self.commands[0].split(' ').nth(1) == Some(MOVED);
+        let bucket = if self.round.is_linearizable && !is_on_moved {
             format!("KV.BUCKET {LINEARIZABLE_BUCKET}")
         } else {
             String::from("SELECT 1")
         };
         let level = if self.form == Form::Strict { "strict" } else { "quorum" };
         let preamble = [bucket, format!("KV.CONSISTENCY LEVEL {level}")];
-        let id = self.id.map(|id| format!("KV.ID 5b{id:030x}"));
-        preamble.iter().chain(&id).map(|line| words(line)).chain(rest).collect()
+        let load = matches!(self.form, Form::Function { loads: true, .. }).then(load_library);
+        let id = self.id.map(|id| words(&format!("KV.ID 5b{id:030x}")));
+        preamble.iter().map(|line| words(line)).chain(load).chain(id).chain(rest).collect()
     }
 
     /// The reply to each command, in the notation of the model.
@@ -154,7 +169,9 @@ impl Operation {
             Form::Plain => Role::Plain,
             Form::Watch(number) => Role::Watch(number),
             Form::Commit(number) => Role::Commit(number),
-            Form::Strict | Form::Single | Form::Multi | Form::Script(_) => Role::Atomic,
+            Form::Strict | Form::Single | Form::Multi | Form::Script(_) | Form::Function { .. } => {
+                Role::Atomic
+            }
         };
         let label = format!("{nodes}{:?}", self.form);
         let call = Call { commands: self.commands.clone(), began_us, result, role, label };
@@ -165,4 +182,10 @@ impl Operation {
         };
         if role == Role::Plain { (0..call.commands.len()).map(part).collect() } else { vec![call] }
     }
+}
+
+fn load_library() -> Words {
+    let function = format!("function(KEYS, ARGV) {SCRIPT} return replies end");
+    let library = format!("#!lua name=spanning\nredis.register_function('run', {function})");
+    [words("FUNCTION LOAD"), vec![library]].concat()
 }

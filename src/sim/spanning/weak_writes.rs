@@ -5,8 +5,7 @@
 //!
 //! - SP3: the transaction does not undo that write.
 //!
-//! A `DEL` at `one` removes only what its replica has heard of. So it is judged only if it was
-//! acknowledged before any replica stored the transaction's value, and faults may excuse it.
+//! A `DEL` at `one` removes only what its replica has heard of. So a fault may excuse it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -156,8 +155,7 @@ impl ClientFamily for WeakWriters {
 impl Trial {
     /// Whether the transaction's value may be the key's last.
     fn may_stay_changed(&self, world: &mut World) -> bool {
-        let (Some(acknowledged_us), Some(changed_us)) = (self.acknowledged_us, self.changed_us)
-        else {
+        let Some(changed_us) = self.acknowledged_us.and(self.changed_us) else {
             return self.acknowledged_us.is_none();
         };
         let World { truth, env, hosts, .. } = world;
@@ -166,7 +164,7 @@ impl Trial {
         };
         let (from_us, to_us) = (self.began_us.saturating_sub(RECOVERY_US), changed_us + HEARING_US);
         let was_calm = truth.health.after_calm(from_us, to_us - from_us) == Some(to_us);
-        self.deletes && (changed_us <= acknowledged_us || env.books.excuses(UNHEARD, !was_calm))
+        self.deletes && env.books.excuses(UNHEARD, !was_calm)
             || env.books.excuses(LOST_WRITE, self.events.iter().any(is_lost))
     }
 }

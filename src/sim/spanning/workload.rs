@@ -4,7 +4,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
-use super::model::{self, KEYS};
+use super::model::{self, KEYS, MOVED};
 use super::operation::{Form, Kind, Operation, Round};
 
 /// A TTL that outlasts every run, and the longest one that does not, in milliseconds.
@@ -20,20 +20,23 @@ pub(super) struct Workload {
     pub(super) random: Xoshiro256PlusPlus,
     round: Round,
     last_value: u64,
+    pub(super) has_library: bool,
 }
 
 impl Workload {
     pub(super) fn new(random: Xoshiro256PlusPlus) -> Self {
-        Self { random, round: Round::default(), last_value: 0 }
+        Self { random, round: Round::default(), last_value: 0, has_library: false }
     }
 
     /// Moves on to new keys.
     pub(super) fn begin_round(&mut self, has_primary: bool) {
-        let kinds =
-            [Kind::Strings, Kind::Strings, Kind::Strings, Kind::Lists, Kind::Lists, Kind::Sets];
+        let others =
+            [Kind::Lists, Kind::Lists, Kind::Sets, Kind::Hashes, Kind::SortedSets, Kind::Streams];
         self.round = Round {
             number: self.round.number + self.random.random_range(1..100),
-            kind: kinds[self.random.random_range(0..kinds.len())],
+            kind: *others
+                .get(self.random.random_range(0..2 * others.len()))
+                .unwrap_or(&Kind::Strings),
             is_linearizable: self.random.random_ratio(1, 6) && !has_primary,
             shares_tag: self.random.random_ratio(1, 5),
         };
@@ -45,13 +48,18 @@ impl Workload {
             0..6 => Form::Single,
             6..14 => Form::Multi,
             14..17 => Form::Commit(self.value()),
-            17..23 => Form::Script(self.random.random_range(0..=KEYS.len())),
+            17..19 => Form::Function {
+                declared: self.random.random_range(1..=KEYS.len()),
+                loads: !self.has_library,
+            },
+            19..23 => Form::Script(self.random.random_range(0..=KEYS.len())),
             _ => Form::AbortedScript,
         };
         let commands =
             if form == Form::Single { vec![self.on_several_keys(true)] } else { self.block() };
-        let may_repeat = matches!(form, Form::Single | Form::Multi | Form::Script(1..))
-            && commands.iter().any(|it| !model::is_read(it) && !it.starts_with("BL"));
+        let may_repeat =
+            matches!(form, Form::Single | Form::Multi | Form::Script(1..) | Form::Function { .. })
+                && commands.iter().any(|it| !model::is_read(it) && !it.starts_with('B'));
         let id = (may_repeat && self.random.random()).then(|| self.value());
         let transaction = Operation { id, ..self.operation(form, commands) };
         let Form::Commit(number) = form else { return vec![transaction] };
@@ -76,7 +84,19 @@ impl Workload {
             _ => (Form::Single, vec![self.update(one)]),
         };
         let read = |key| self.operation(plain, vec![round.read(key)]);
-        vec![self.operation(form, commands), read(other), read(third)]
+        let mut series = vec![self.operation(form, commands), read(other), read(third)];
+        match self.random.random_range(0..8) {
+            0..3 if round.is_linearizable => {
+                series[1] = self.operation(Form::Plain, vec![round.read(MOVED)])
+            }
+            3 if round.is_linearizable => {
+                series[2] = self.operation(Form::Single, vec![format!("DEL {MOVED}")])
+            }
+            // A transaction that sees this write must also see the one before it.
+            0 if has_batches => series[1].commands = vec![self.set(other)],
+            _ => {}
+        }
+        series
     }
 
     fn operation(&self, form: Form, commands: Vec<String>) -> Operation {
@@ -107,13 +127,18 @@ impl Workload {
 
     /// A command on several keys. Some are isolated only in a transaction or a linearizable bucket.
     fn on_several_keys(&mut self, is_alone: bool) -> String {
+        if self.round.is_linearizable && self.random.random_ratio(1, 3) {
+            return String::from("MOVE a 1");
+        }
         let [one, other, third] = self.keys();
         let pairs = format!("{one} {} {other} {}", self.value(), self.value());
         let choices = if is_alone && !self.round.is_linearizable { 6 } else { 14 };
         match (self.round.kind, self.random.random_range(0..choices)) {
-            (_, 0) | (Kind::Strings, 2) => format!("RENAME {one} {other}"),
-            (_, 1) | (Kind::Strings, 3) => format!("COPY {one} {other} REPLACE"),
+            (_, 0) | (Kind::Strings | Kind::Hashes, 2) => format!("RENAME {one} {other}"),
             (_, 6 | 7) => format!("DEL {one} {other}"),
+            (_, 1) | (Kind::Strings, 3) | (Kind::Hashes, _) => {
+                format!("COPY {one} {other} REPLACE")
+            }
             (Kind::Strings, 4 | 5) => format!("MSETNX {pairs}"),
             (Kind::Strings, 8..11) => format!("MSET {pairs}"),
             (Kind::Strings, _) => format!("MGET {one} {other} {third}"),
@@ -122,18 +147,28 @@ impl Workload {
             (Kind::Lists, _) => format!("LMOVE {one} {other} LEFT RIGHT"),
             (Kind::Sets, 2 | 3) => format!("SUNION {one} {other}"),
             (Kind::Sets, _) => format!("SUNIONSTORE {one} {other} {third}"),
+            (Kind::SortedSets, 2 | 3) if is_alone => format!("BZPOPMIN {one} {other} 0.3"),
+            (Kind::SortedSets, _) => format!("ZUNIONSTORE {one} 2 {other} {third}"),
+            (Kind::Streams, 2 | 3) if is_alone => {
+                format!("XREAD BLOCK 300 STREAMS {one} {other} 0 0")
+            }
+            (Kind::Streams, _) => format!("XREAD STREAMS {one} {other} 0 0"),
         }
     }
 
     /// A write that depends on the old value. With small pages, a few elements fill several.
     fn update(&mut self, key: &str) -> String {
-        let name = match self.round.kind {
+        let (name, words_each) = match self.round.kind {
             Kind::Strings => return format!("INCR {key}"),
-            Kind::Lists => "RPUSH",
-            Kind::Sets => "SADD",
+            Kind::Streams => return format!("XADD {key} {0} f {0}", self.value()),
+            Kind::Hashes if self.random.random() => return format!("HINCRBY {key} 0 1"),
+            Kind::Lists => ("RPUSH", 1),
+            Kind::Sets => ("SADD", 1),
+            Kind::Hashes => ("HSET", 2),
+            Kind::SortedSets => ("ZADD", 2),
         };
         let count = if self.random.random_ratio(1, 4) { 6 } else { 1 };
-        let elements: Vec<_> = (0..count).map(|_| self.value().to_string()).collect();
+        let elements: Vec<_> = (0..count * words_each).map(|_| self.value().to_string()).collect();
         format!("{name} {key} {}", elements.join(" "))
     }
 

@@ -1,14 +1,20 @@
 //! What one Redis server does to the keys `a`, `b` and `c`. It shares no code with the server.
 //!
-//! A command is its line, such as `LMOVE a b LEFT RIGHT`, and all values are numbers.
+//! A command is its line, such as `LMOVE a b LEFT RIGHT`, and all values are numbers. The key `d`
+//! has the name of `a` in another database, where only `MOVE` creates it.
 
-use std::collections::BTreeSet;
+mod maps;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::resp::replies::Reply;
 
 pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];
+pub(super) const MOVED: &str = "d";
+pub(super) const CELLS: [&str; 4] = ["a", "b", "c", MOVED];
 pub(super) const WRONG_TYPE: &str = "WRONGTYPE";
 const NO_KEY: &str = "ERR no such key";
+const OLD_ID: &str = "ERR The ID specified in XADD is equal or smaller";
 const NIL: &str = "nil";
 /// Stands for any reply to `PTTL` that is a time.
 const SOME_TTL: &str = "a TTL";
@@ -18,6 +24,7 @@ pub(super) enum Value {
     Number(u64),
     List(Vec<u64>),
     Set(BTreeSet<u64>),
+    Map(maps::Type, BTreeMap<u64, u64>),
 }
 
 /// The times between which a value expires, in microseconds.
@@ -26,7 +33,7 @@ type Cell = Option<(Value, Option<Expiry>)>;
 type Answer<T = String> = Result<T, &'static str>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Keyspace(pub(super) [Cell; KEYS.len()]);
+pub(super) struct Keyspace(pub(super) [Cell; CELLS.len()]);
 
 impl Keyspace {
     /// Runs a command, and returns its reply. `expiry` says when a TTL that it sets runs out.
@@ -66,6 +73,11 @@ impl Keyspace {
             ["RENAME", from, to] => {
                 *self.cell(to) = Some(self.cell(from).take().ok_or(NO_KEY)?);
                 ok()
+            }
+            ["MOVE", "a", _] if !self.has("a") || self.has(MOVED) => flag(false),
+            ["MOVE", "a", _] => {
+                self.0.swap(index_of("a"), index_of(MOVED));
+                flag(true)
             }
             ["COPY" | "PEXPIRE", key, ..] if !self.has(key) => flag(false),
             ["COPY", from, to, "REPLACE"] => {
@@ -117,7 +129,7 @@ impl Keyspace {
                 *self.cell(to) = (count > 0).then_some((Value::Set(union), None));
                 count.to_string()
             }
-            _ => unreachable!("the workload does not send {words:?}"),
+            _ => self.run_on_maps(words)?,
         })
     }
 
@@ -176,16 +188,19 @@ fn name_of(line: &str) -> &str {
 
 pub(super) fn is_read(line: &str) -> bool {
     matches!(name_of(line), "GET" | "MGET" | "PTTL" | "LRANGE" | "SMEMBERS" | "SUNION")
+        || matches!(name_of(line), "HVALS" | "ZRANGE" | "XRANGE" | "XREAD")
 }
 
-/// Whether any of these commands names the key with this index.
+/// Whether any of these commands uses the key with this index.
 pub(super) fn uses(lines: &[String], key: usize) -> bool {
-    lines.iter().any(|line| line.split(' ').any(|word| word == KEYS[key]))
+    lines.iter().any(|line| {
+        line.split(' ').any(|word| word == CELLS[key] || (word, CELLS[key]) == ("MOVE", MOVED))
+    })
 }
 
 /// The short form of an error, if that is the result of a command and not a failure of the cluster.
 pub(super) fn as_result(error: &str) -> Option<&'static str> {
-    [WRONG_TYPE, NO_KEY].into_iter().find(|it| error.starts_with(it))
+    [WRONG_TYPE, NO_KEY, OLD_ID].into_iter().find(|it| error.starts_with(it))
 }
 
 /// A server's reply to a command, as [`Keyspace::run`] would write it.
@@ -196,7 +211,7 @@ pub(super) fn describe(line: &str, reply: &Reply) -> String {
         // The real name of a key has a tag before its letter.
         (_, Reply::Text(text)) => text.rsplit('}').next().unwrap_or_default().to_owned(),
         (_, Reply::Error(text)) => as_result(text).unwrap_or(text).to_owned(),
-        ("SMEMBERS" | "SUNION", Reply::Array(items)) => {
+        ("SMEMBERS" | "SUNION" | "HVALS", Reply::Array(items)) => {
             let mut members: Vec<u64> = items.iter().map(|it| it.number().unwrap_or(0)).collect();
             members.sort_unstable();
             list(members)
@@ -206,7 +221,7 @@ pub(super) fn describe(line: &str, reply: &Reply) -> String {
 }
 
 fn index_of(key: &str) -> usize {
-    KEYS.iter().position(|it| *it == key).expect("the workload uses only these keys")
+    CELLS.iter().position(|it| *it == key).expect("the workload uses only these keys")
 }
 
 fn parse(word: &str) -> u64 {
