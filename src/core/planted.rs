@@ -460,8 +460,8 @@ bugs! {
     PrepareNotRechecked = "prepare-not-rechecked",
     /// The home commits a transaction that it has reported as aborted.
     CommitAfterAbort = "commit-after-abort",
-    /// A leader does not lock the keys of a transaction within its partition.
-    LeaderHasNoGuard = "leader-has-no-guard",
+    /// No replica locks the keys of a transaction within one partition.
+    RoundNotGuarded = "round-not-guarded",
 }
 
 /// A bug of either list.

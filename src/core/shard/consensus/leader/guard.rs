@@ -30,7 +30,9 @@ pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
 }
 
 fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
-    env.names_rounds() && task.keys().any(|key| env.cx.view.orders_writes(key))
+    env.names_rounds()
+        && !planted(ExtraBug::RoundNotGuarded)
+        && task.keys().any(|key| env.cx.view.orders_writes(key))
 }
 
 impl Leader {
@@ -85,7 +87,7 @@ impl Leader {
         let id =
             earlier.unwrap_or(GuardId { ballot: self.proposer.term.ballot, number: self.guards });
         let parent = self.newest_entry().expect("a round follows an entry").head.id;
-        if let Some(owned) = env.open_rounds().filter(|_| !planted(ExtraBug::LeaderHasNoGuard)) {
+        if let Some(owned) = env.open_rounds() {
             owned.guard(id, parent.index + 1, keys);
         }
         id

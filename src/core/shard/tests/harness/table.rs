@@ -12,7 +12,7 @@ use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::seq::Seq;
 use crate::shard::protocol::{REFUSED_BUCKET, Recovered};
-use crate::shard::replica::{Batch, Group, IndexEntry, Lookup, Record, Table};
+use crate::shard::replica::{Batch, Group, HandMove, IndexEntry, Lookup, Record, Table};
 use crate::shard::replication::hints::hinted;
 use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
@@ -306,6 +306,19 @@ impl Table for MemoryTable {
         }
         let (lookup, depends_on) = self.get(&key);
         (Some((key, lookup)), depends_on)
+    }
+
+    /// Every key counts as cold.
+    fn move_hand(&mut self, (from, to): (Token, Token), buckets: &[BucketId]) -> HandMove {
+        let found = (0_u64..).zip(&self.objects).find(|(_, (key, (object, _)))| {
+            (from..=to).contains(&key.token)
+                && buckets.contains(&key.bucket)
+                && !object.entries.is_empty()
+        });
+        found.map_or_else(HandMove::default, |(place, (key, _))| HandMove {
+            cold: Some((IndexEntry { token: key.token, place }, 1)),
+            next: (key.token < to).then(|| Token(key.token.0 + 1)),
+        })
     }
 
     fn take_damaged(&mut self) -> Vec<Token> {

@@ -1,11 +1,11 @@
 //! Plain requests beside a transaction across partitions that has committed, and whose intent a cut
-//! keeps from being resolved.
+//! keeps from being resolved; and beside an undecided transaction within one partition.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::api::transaction::Statement;
+use crate::api::transaction::{Broadcast, Notice, Scope, Statement};
 use crate::api::{
     BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, WriteContext,
 };
@@ -14,6 +14,7 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
+use crate::shard::features::admin::census::Census;
 use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
 use crate::shard::{Ledger, Ticket};
 
@@ -33,9 +34,13 @@ fn locked() -> Key {
 
 /// Increments a key at the home, and runs commands on the locked key.
 fn transaction(lines: &[&str]) -> Request {
-    let mut builder = Builder::new(BucketId::default());
     let others = lines.iter().map(|line| (*line, locked()));
-    for (line, key) in [("INCR", key_in(0, "home"))].into_iter().chain(others) {
+    block([("INCR", key_in(0, "home"))].into_iter().chain(others))
+}
+
+fn block<'a>(lines: impl IntoIterator<Item = (&'a str, Key)>) -> Request {
+    let mut builder = Builder::new(BucketId::default());
+    for (line, key) in lines {
         let mut words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
         words.insert(1, &key.bytes);
         let statement = Statement::new(words.iter());
@@ -302,4 +307,83 @@ fn a_locked_value_is_not_purged_while_its_new_expiry_is_on_the_way() {
     pass(&mut world, EXPIRED_KEPT_MS + 20_000);
     heal(&mut world);
     assert_eq!(shown(&world.call(4, get(&locked()))), b"7");
+}
+
+#[test]
+fn eviction_takes_a_locked_key_only_after_its_transaction() {
+    let (mut world, free) = (commit(cluster(3, 1), &["INCR"]), key_in(4, "free"));
+    assert!(world.call(4, block([("INCR", free.clone())])).has_written());
+    let layout = Arc::make_mut(&mut world.layout);
+    layout.extension.partitioning.evicting.insert(BucketId::default());
+    layout.epoch += 1;
+    world.nodes[4].units[0].shard.set_evictable_keys_max(Some(0));
+    world.publish();
+    pass(&mut world, 1_000);
+    assert_eq!(value(&mut world, 4, &free), None);
+    assert_eq!(value(&mut world, 4, &locked()).as_deref(), Some("1"));
+    world.cut.clear();
+    world.publish();
+    pass(&mut world, 10_000);
+    assert_eq!(open_intents(&world), 0);
+    for node in REPLICAS {
+        assert_eq!(value(&mut world, node, &locked()), None);
+    }
+}
+
+/// Each stage of a conversion begins only after a census without writes.
+#[test]
+fn a_conversion_waits_for_the_intents_in_its_bucket() {
+    let has_writes = |world: &mut World, bucket| {
+        let notices = vec![Notice::Census { bucket, epoch: world.layout.epoch }];
+        let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
+        let census =
+            Census::in_reply(&world.call(4, Request::new(Op::Conditional(Box::new(command)))));
+        assert!(census.confirmed >= REPLICAS.len());
+        census.has_writes
+    };
+    let mut world = commit(cluster(3, 1), &["INCR"]);
+    world.publish();
+    assert!(has_writes(&mut world, BucketId::default()));
+    assert!(!has_writes(&mut world, BucketId::named("db1")));
+    heal(&mut world);
+    assert!(!has_writes(&mut world, BucketId::default()));
+}
+
+/// Only node 5 has voted for a transaction. The other two serve a client that sets one of its keys
+/// and reads another, and then the leader dies, so that the vote could be recovered.
+#[test]
+fn a_lone_vote_is_not_recovered_behind_a_plain_write_and_read() {
+    for restarts in [false, true] {
+        let (mut world, counter) = (cluster(3, 1), key_in(4, "counter"));
+        assert!(world.call(4, block([("INCR", counter.clone())])).has_written());
+        pass(&mut world, 100);
+        world.cut.extend([(4, 6), (5, 6)]);
+        let copy = format!("COPY {} REPLACE", counter.bytes.escape_ascii());
+        world.ask(4, 0, block([(copy.as_str(), locked()), ("APPEND 0", counter.clone())]));
+        while !world.nodes[5].units[0].shard.is_in_doubt(PartitionId(4), counter.token) {
+            assert!(world.step_once());
+        }
+        world.cut.insert((4, 5));
+        pass(&mut world, 5);
+        world.cut.remove(&(4, 6));
+        if restarts {
+            world.crash(4);
+            world.restart(4);
+        }
+        let answer = |world: &mut World, request| {
+            let ticket = ask_patiently(world, 6, request);
+            while !world.replies.contains_key(&ticket) {
+                assert!(world.step_once());
+            }
+            world.replies[&ticket].clone()
+        };
+        assert!(answer(&mut world, set("7")).has_written());
+        let before = answer(&mut world, get(&counter));
+        world.crash(4);
+        world.cut.clear();
+        world.publish();
+        let after = answer(&mut world, get(&counter));
+        // 10 shows that the transaction came before the write, and 1 that it came after the read.
+        assert_ne!((shown(&before), shown(&after)), (&b"1"[..], &b"10"[..]), "{restarts}");
+    }
 }
