@@ -120,7 +120,7 @@ fn unescape(text: &str) -> Vec<u8> {
 
 #[test]
 fn keys_and_values_are_taken_up_to_their_limits_and_refused_beyond() {
-    let nodes = Node::cluster(1, &[]);
+    let nodes = Node::cluster(1, &["--value-bytes-max", "1MiB"]);
     let (mut json, mut resp) = (nodes[0].json(), nodes[0].resp());
     let (long, longer) = ("k".repeat(4_096), "k".repeat(4_097));
     let (large, larger) = ("v".repeat(1 << 20), "v".repeat((1 << 20) + 1));
@@ -143,8 +143,8 @@ fn keys_and_values_are_taken_up_to_their_limits_and_refused_beyond() {
 }
 
 #[test]
-fn values_up_to_sixteen_mebibytes_are_taken_where_the_setting_allows() {
-    let options = ["--value-bytes-max", "16777216", "--segment-bytes", "67108864"];
+fn values_up_to_sixteen_mebibytes_are_taken_by_default() {
+    let options = ["--segment-bytes", "67108864"];
     let nodes = Node::cluster(1, &options);
     let value = vec![7; 16 << 20];
     let mut resp = nodes[0].resp();

@@ -255,7 +255,7 @@ impl Client {
         };
         let lines: String = calls.iter().map(|call| self.line(call, false)).collect();
         let mut answers = Vec::with_capacity(calls.len());
-        let reply_timeout = self.reply_timeout();
+        let reply_timeout = self.reply_timeout(&lines);
         let done =
             connection.exchange(lines.as_bytes(), calls.len(), reply_timeout, &mut answers).await;
         let node = connection.node().to_owned();
@@ -308,10 +308,11 @@ impl Client {
         }
     }
 
-    /// The timeout for a reply.
-    fn reply_timeout(&self) -> Duration {
+    /// The timeout for a reply. By default a node allows a large request a second for each MiB.
+    fn reply_timeout(&self, sent: &str) -> Duration {
         let default = Duration::from_millis(u64::from(limits::WRITE_TIMEOUT_MS));
-        self.timeout.unwrap_or(default) + REPLY_GRACE
+        let extra = Duration::from_secs((sent.len() >> 20) as u64);
+        self.timeout.unwrap_or(default + extra) + REPLY_GRACE
     }
 
     async fn attempt(&mut self, index: usize, line: &str, call: &Call) -> Attempt {
@@ -326,7 +327,7 @@ impl Client {
             },
         };
         let mut answers = Vec::with_capacity(1);
-        let reply_timeout = self.reply_timeout().saturating_add(call.wait);
+        let reply_timeout = self.reply_timeout(line).saturating_add(call.wait);
         let done = connection.exchange(line.as_bytes(), 1, reply_timeout, &mut answers).await;
         match (done, answers.pop()) {
             (Ok(()), Some(answer)) => {

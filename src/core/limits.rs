@@ -12,17 +12,16 @@
 
 /// Longest key, in bytes. Longer ones are refused with `key_too_large`.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
-/// Longest value by default, in bytes; `--value-bytes-max` may raise it up to
-/// [`VALUE_BYTES_CEILING`]. Longer values are refused with `value_too_large`.
-pub const VALUE_BYTES_MAX_DEFAULT: usize = 1024 * 1024;
+/// Longest value, element or message by default, in bytes; `--value-bytes-max` may lower it. Longer
+/// ones are refused with `value_too_large`.
+pub const VALUE_BYTES_MAX_DEFAULT: usize = 16 * 1024 * 1024;
 /// The longest value that any setting may allow, in bytes. A record must fit a segment many times.
 pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
-/// Most keys of one atomic batch or transaction, and of a `DEL` that is atomic. More are refused
-/// with `batch_too_large`.
+/// Most keys of one `BULK_SET`, and most watched keys. More are refused with `batch_too_large`. It
+/// also bounds `MSET`, `MULTI` and an atomic `DEL` below feature level 5 and in convergent buckets,
+/// and `MSET` with `allow_mult`. Elsewhere a larger one needs a majority at any level.
 pub const BATCH_KEYS_MAX: usize = 10_000;
-/// Most bytes (keys and values) of one atomic batch. It also bounds the commands, writes, changed
-/// pages, messages and reply of a transaction, which allows about 8,000 scattered changes to a
-/// large collection.
+/// The same for the bytes of keys and values. It also bounds a collection that is copied.
 pub const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of keys and values that one reply may hold; larger results must be requested in parts.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -30,9 +29,8 @@ pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const PAGE_KEYS_MAX: usize = 1_000;
 /// Bytes of one page of a scan; a page ends after the token that reaches it.
 pub const PAGE_BYTES_MAX: usize = 256 * 1024;
-/// Most keys that one command may name. A key takes about 256 bytes until its reply is written, so
-/// this follows from the bound on replies.
-pub const COMMAND_KEYS_MAX: usize = ANSWER_BYTES_MAX / 256;
+/// Most keys that one command or transaction may name. Beyond that, nothing is applied.
+pub const COMMAND_KEYS_MAX: usize = 500_000;
 /// Keys that newline-JSON's KEYS returns for a `cursor` without a `limit`.
 pub const KEYS_LIMIT_DEFAULT: usize = 10_000;
 /// Longest client context token, in bytes. A longer one is refused with `bad_context`.
@@ -54,7 +52,15 @@ pub const RULES_MAX: usize = 100;
 
 /// Most commands of one transaction, and most messages that it may publish. Beyond that, nothing is
 /// applied.
-pub const TRANSACTION_COMMANDS_MAX: usize = 100_000;
+pub const TRANSACTION_COMMANDS_MAX: usize = 500_000;
+/// Most bytes of a Redis command or transaction, and of the values and pages that it writes: four
+/// of the longest values with their keys. Beyond that, nothing is applied.
+pub(crate) const TRANSACTION_BYTES_MAX: usize = 65 * 1024 * 1024;
+/// Most bytes of the reply of a transaction that writes, and of the messages that it publishes.
+pub(crate) const TRANSACTION_OUTPUT_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Memory that each key of a large transaction takes while it runs, in bytes, outside the budget.
+/// One that would need more than the node has for data is refused.
+pub(crate) const TRANSACTION_KEY_BYTES: usize = 1024;
 /// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
 /// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
@@ -66,7 +72,7 @@ pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;
 /// The time that a script gets once it uses more than [`BATCH_KEYS_MAX`] keys, in milliseconds.
 /// Other requests of its shard wait, and may time out.
 pub(crate) const LARGE_SCRIPT_TIMEOUT_MS: u64 = 30_000;
-/// The further instructions that such a script gets for each key.
+/// The further instructions that such a script gets for each key, and a `MULTI` for each command.
 pub(crate) const LARGE_SCRIPT_KEY_STEPS: u64 = 300;
 /// Memory that one run of a script may allocate, in bytes. Beyond that, nothing is applied.
 pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -222,6 +228,9 @@ pub const READ_TIMEOUT_MS: u32 = 1_000;
 /// Default write timeout, in milliseconds. A write that has started by then ends with
 /// `outcome_unknown`.
 pub const WRITE_TIMEOUT_MS: u32 = 2_000;
+/// A request of more bytes, or of more than [`BATCH_KEYS_MAX`] keys, has a longer default timeout:
+/// by a second for each MiB and for each 10,000 keys, up to [`TIMEOUT_MS_MAX`].
+pub(crate) const LARGE_REQUEST_BYTES: usize = 2 * 1024 * 1024;
 /// The most that the default read and write timeouts grow to between distant sites, in
 /// milliseconds. The Rust client waits 4 s for a reply.
 pub(crate) const DISTANT_TIMEOUT_MS_MAX: u32 = 3_500;
@@ -531,7 +540,7 @@ pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
 /// its client chose a timeout.
 pub(crate) const SPANNING_QUEUE_MS_MAX: u64 = 120_000;
 /// How long it may wait for one other transaction, or try in vain, in milliseconds. A large one
-/// gets up to 30 seconds more.
+/// gets up to 150 seconds more.
 pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
 /// that it moves to another partition may have [`BATCH_BYTES_MAX`].
@@ -666,7 +675,7 @@ pub const RESERVE_SEGMENTS: u64 = 2;
 /// A full node may store one part in this many of a segment to catch up with logs that need it.
 pub(crate) const CATCH_UP_SEGMENT_SHARE: u64 = 2;
 /// Disk space that is enough for the largest write, both as a vote and when it is applied.
-pub(crate) const HEADROOM_BYTES_AMPLE: usize = 3 * BATCH_BYTES_MAX;
+pub(crate) const HEADROOM_BYTES_AMPLE: usize = 4 * TRANSACTION_BYTES_MAX;
 /// Interval between scrub rounds, which read every sealed segment, in milliseconds: a week.
 pub const SCRUB_MS: u64 = 7 * 24 * 3600 * 1000;
 /// Write-idle time after which non-urgent compactions run, in milliseconds.
@@ -692,12 +701,12 @@ pub use self::{
 const _: () = {
     assert!(EXPIRED_KEPT_MS + EXPIRY_CHECK_MS < 60_000);
     assert!(VALUE_BYTES_MAX_DEFAULT <= VALUE_BYTES_CEILING);
-    assert!(BATCH_BYTES_MAX < FRAME_BYTES_MAX);
+    assert!(TRANSACTION_BYTES_MAX < FRAME_BYTES_MAX);
     // Each replica may accept this much before it hears from the others.
     assert!(VALUE_BYTES_CEILING <= SIBLING_BYTES_MAX);
     assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < FRAME_BYTES_MAX / (REPLICAS_MAX as usize));
     assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < LINK_FRAME_BYTES_MAX / REPLICA_SET_MAX as usize);
-    assert!(BATCH_KEYS_MAX * 2 < RESP_ARRAY_MAX);
+    assert!(COMMAND_KEYS_MAX * 2 < RESP_ARRAY_MAX);
     assert!(HEDGE_MS_MAX < REPLICA_TIMEOUT_MS);
     assert!(PARTITIONS_DEFAULT.is_power_of_two() && PARTITIONS_MAX.is_power_of_two());
 };

@@ -88,7 +88,7 @@ class Clients(WithCertificates):
         self.assertEqual(said.splitlines()[-4:], expected)
 
     def test_an_oversized_put_gets_its_answer(self):
-        response = self.server.request("PUT", "/v1/kv/default/huge", bytes(16 << 20), ca=self.ca)
+        response = self.server.request("PUT", "/v1/kv/default/huge", bytes(17 << 20), ca=self.ca)
         self.assertEqual(response.status, 413)
 
     def test_the_command_line_the_python_client_and_https(self):

@@ -73,9 +73,9 @@ fn a_del_that_is_too_large_to_be_atomic_is_refused_where_del_is_atomic() {
         assert_eq!(replies(&mut client, &format!("KV.BUCKET {bucket}")), "OK");
         let fill = "MSET k0 v k9999 v";
         assert_eq!(text(&client.say_with_retries(fill)), "OK");
-        for reply in pipeline(&mut client, &[delete("DEL", 12_000), delete("UNLINK", 10_001)]) {
+        for reply in pipeline(&mut client, &[delete("UNLINK", 500_001)]) {
             let is_refused =
-                matches!(&reply, Value::Error(it) if it.contains("batch is too large"));
+                matches!(&reply, Value::Error(it) if it.contains("at most 500000 keys"));
             assert!(is_refused, "{reply:?}");
         }
         assert_eq!(client.say_with_retries("EXISTS k0 k9999").int(), 2);

@@ -164,7 +164,7 @@ fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
     assert!(matches!(client.say("HGETALL h"), Value::Error(error) if error.contains("HSCAN")));
     assert!(nodes[0].json().call(&json!({"cmd": "GET", "key": "h"})).to_string().contains("HSCAN"));
     assert_eq!(client.say("HSTRLEN h A"), Value::Int(1_000_000));
-    assert!(matches!(client.call(&[b"HSET", b"h", b"f", &vec![0; 1_100_000]]), Value::Error(_)));
+    assert!(matches!(client.call(&[b"HSET", b"h", b"f", &vec![0; 17 << 20]]), Value::Error(_)));
 }
 
 #[test]

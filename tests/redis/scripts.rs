@@ -31,7 +31,7 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
         ("redis.call('del', 'other') return (''):rep(2e9)", "instructions"),
         ("redis.pcall('migrate', KEYS[1])", "MIGRATE is not supported in a script"),
         ("redis.call('flushall')", "FLUSHALL is not supported in a script"),
-        ("redis.call('setrange', KEYS[1], 2e6, 'x')", "the limit is 1048576"),
+        ("redis.call('setrange', KEYS[1], 2e7, 'x')", "the limit is 16777216"),
     ] {
         let reply = eval(&mut client, &format!("redis.call('set', KEYS[1], 1) {source}"));
         let Value::Error(error) = reply else { panic!("{source}: {reply:?}") };
@@ -69,7 +69,7 @@ fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
 fn a_script_of_any_size_gets_a_reply() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
-    for (bytes, expected) in [(1_000_000, "1"), (8_000_000, "ERR"), (40_000_000, "ERR")] {
+    for (bytes, expected) in [(1_000_000, "1"), (17_000_000, "ERR"), (40_000_000, "ERR")] {
         let source = format!("return 1 --{}", "x".repeat(bytes));
         assert_eq!(text(&eval(&mut client, &source)), expected, "{bytes}");
     }

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use peerage::limits::{BATCH_KEYS_MAX, COMMAND_KEYS_MAX};
+use peerage::limits::COMMAND_KEYS_MAX;
 use serde_json::json;
 
 use crate::cases::{replies, text};
@@ -71,10 +71,10 @@ fn a_transaction_past_a_limit_applies_nothing() {
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | SET {{t}}l {half}{half}")), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | MIGRATE {t}g"), "EXECABORT");
     assert_eq!(exec(&mut client, "SET {t}k v | KEYS *"), "EXECABORT");
-    let keys: Vec<String> = (0..BATCH_KEYS_MAX).map(|number| format!("{{t}}{number}")).collect();
+    let keys: Vec<String> = (0..COMMAND_KEYS_MAX).map(|number| format!("{{t}}{number}")).collect();
     assert_eq!(exec(&mut client, &format!("SET {{t}}k v | DEL {}", keys.join(" "))), "EXECABORT");
     assert_eq!(
-        exec(&mut client, &vec![format!("SET {{t}}k {half}"); 300].join(" | ")),
+        exec(&mut client, &vec![format!("SET {{t}}k {half}"); 1_200].join(" | ")),
         "EXECABORT"
     );
     assert_eq!(replies(&mut client, "MULTI | SET {t}k v | RESET"), "OK | QUEUED | RESET");

@@ -118,7 +118,7 @@ assert absent.values == () and absent.value is None and absent.context
 for attempt, code in [
     (lambda: one.set("refused", "x", context=absent.context), "bad_context"),
     (lambda: one.using(w=9).set("refused", "x"), "bad_level"),
-    (lambda: one.set("refused", "x" * 2_000_000), "value_too_large"),
+    (lambda: one.set("refused", "x" * 17_000_000), "value_too_large"),
     (lambda: one.bulk_set([]), "bad_request"),
 ]:
     try:

@@ -113,7 +113,7 @@ pub(crate) struct Settings {
     /// cluster [default: 1024]
     #[arg(long, value_name = "Q", env = "PEERAGE_PARTITIONS", hide_env_values = true)]
     partitions: Option<u16>,
-    /// Maximum value size, up to 16MiB [default: 1MiB]
+    /// Maximum value size, up to 16MiB [default: 16MiB]
     #[arg(long, value_name = "BYTES", env = "PEERAGE_VALUE_BYTES_MAX", hide_env_values = true)]
     #[arg(value_parser = units::bytes::<usize>)]
     value_bytes_max: Option<usize>,

@@ -64,7 +64,9 @@ pub enum Fault {
     /// The batch has too many keys or bytes.
     #[error(
         "the batch is too large (keys: {keys}, bytes: {bytes}); the limits are {max_keys} keys \
-         and {max_bytes} bytes",
+         and {max_bytes} bytes, or from feature level 5 on {more_keys} keys and {more_bytes} bytes \
+         for MSET, DEL and MULTI in most buckets",
+        more_keys = limits::COMMAND_KEYS_MAX, more_bytes = limits::TRANSACTION_BYTES_MAX,
         max_keys = limits::BATCH_KEYS_MAX, max_bytes = limits::BATCH_BYTES_MAX
     )]
     BatchTooLarge {

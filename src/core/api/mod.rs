@@ -22,6 +22,7 @@ mod reply;
 mod request;
 pub(crate) mod scored;
 pub mod search;
+pub(crate) mod size;
 mod snapshot;
 pub mod transaction;
 pub(crate) mod value;

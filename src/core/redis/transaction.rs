@@ -24,7 +24,7 @@ use crate::api::{Expiry, Fault, PlacedBucket};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX,
+    COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX,
 };
 use crate::ordering::{CollectMap, SmallMap};
 
@@ -40,14 +40,16 @@ pub(crate) struct Builder {
     impact: Impact,
     has_publish: bool,
     has_script: bool,
+    /// The bytes of the words of its commands, and of the marks between them.
     bytes: usize,
+    mark_bytes: usize,
 }
 
 impl Builder {
     pub(crate) fn new(bucket: impl Into<PlacedBucket>) -> Self {
         let (bucket, statements, keys) = (bucket.into(), Vec::new(), SmallMap::default());
         let (impact, has_publish, has_script) = (Impact::Reads, false, false);
-        Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0 }
+        Self { bucket, statements, keys, impact, has_publish, has_script, bytes: 0, mark_bytes: 0 }
     }
 
     /// Adds a command that [runs in its bucket](Command::runs_in). After an error the builder
@@ -59,13 +61,14 @@ impl Builder {
     ) -> Result<(), Fault> {
         let statement = Statement::new((0..arguments.len()).map(|index| arguments.at(index)));
         let own = Arguments::of(&statement, self.bucket);
-        for index in command.key_indexes(own) {
-            if index > COMMAND_KEYS_MAX && !command.is_script {
+        for (count, index) in command.key_indexes(own).enumerate() {
+            if count == COMMAND_KEYS_MAX {
                 return Err(Fault::too_many_keys());
             }
             self.keys.insert(own.key(index)?, ());
         }
-        self.bytes += statement.frame.len() + statement.marks.len() * size_of::<Range<usize>>();
+        self.bytes += statement.frame.len();
+        self.mark_bytes += statement.marks.len() * size_of::<Range<usize>>();
         self.statements.push(statement);
         self.has_publish |= command.is(Control::Publish);
         self.has_script |= command.is_script
@@ -77,13 +80,9 @@ impl Builder {
             Group::Write | Group::Removal => Impact::Removes,
             Group::Read | Group::Connection | Group::Node | Group::Refused => Impact::Reads,
         });
-        // One command is bounded by the decoder, and may carry a value of the largest size.
-        let is_too_long = self.bytes > BATCH_BYTES_MAX && self.statements.len() > 1;
-        let is_one_read =
-            self.impact == Impact::Reads && !self.has_script && self.statements.len() == 1;
-        if self.keys.len() > BATCH_KEYS_MAX && !is_one_read || is_too_long {
-            let (keys, bytes) = (self.keys.len() as u64, self.bytes as u64);
-            return Err(Fault::BatchTooLarge { keys, bytes });
+        let (keys, bytes) = (self.keys.len(), self.bytes.max(self.mark_bytes));
+        if keys > COMMAND_KEYS_MAX || bytes > TRANSACTION_BYTES_MAX {
+            return Err(Fault::BatchTooLarge { keys: keys as u64, bytes: bytes as u64 });
         }
         if self.statements.len() > TRANSACTION_COMMANDS_MAX {
             let most = TRANSACTION_COMMANDS_MAX;
@@ -94,7 +93,7 @@ impl Builder {
 
     /// The memory that its commands take.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.mark_bytes
     }
 
     /// The transaction of a single command.

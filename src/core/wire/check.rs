@@ -16,7 +16,8 @@ use crate::api::{
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{
-    BATCH_BYTES_MAX, BATCH_KEYS_MAX, CONTEXT_BYTES_MAX, KEY_BYTES_MAX, SESSION_ENTRIES_MAX,
+    BATCH_BYTES_MAX, BATCH_KEYS_MAX, COMMAND_KEYS_MAX, CONTEXT_BYTES_MAX, KEY_BYTES_MAX,
+    SESSION_ENTRIES_MAX, TRANSACTION_BYTES_MAX,
 };
 
 /// The key of these bytes in a bucket, if it is not too long.
@@ -78,12 +79,27 @@ pub(super) enum Duplicates {
 
 /// The batch of these items, if they are not too many.
 pub(super) fn batch(
+    items: Vec<Item>,
+    kind: BatchKind,
+    duplicates: Duplicates,
+) -> Result<Op, Fault> {
+    batch_within((BATCH_KEYS_MAX, BATCH_BYTES_MAX), items, kind, duplicates)
+}
+
+/// The same for an MSET, which may be as large as a transaction.
+pub(super) fn mset(items: Vec<Item>) -> Result<Op, Fault> {
+    let limits = (COMMAND_KEYS_MAX, TRANSACTION_BYTES_MAX);
+    batch_within(limits, items, BatchKind::Any, Duplicates::LastWins)
+}
+
+fn batch_within(
+    (keys_max, bytes_max): (usize, usize),
     mut items: Vec<Item>,
     kind: BatchKind,
     duplicates: Duplicates,
 ) -> Result<Op, Fault> {
     let bytes = items.iter().map(Item::bytes).sum();
-    if items.len() > BATCH_KEYS_MAX || bytes > BATCH_BYTES_MAX {
+    if items.len() > keys_max || bytes > bytes_max {
         return Err(batch_too_large(items.len(), bytes));
     }
     let mut seen = BTreeSet::new();

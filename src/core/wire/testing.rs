@@ -16,12 +16,11 @@ use crate::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector}
 use crate::cluster::{Layout, Member, Phase, Recall, View};
 use crate::config::Config;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::VALUE_BYTES_MAX_DEFAULT;
 use crate::time::{Hlc, Mono, Now};
 
 /// The time of every answer.
 pub(super) const UNIX_MS: u64 = 61_000;
-pub(super) const VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX_DEFAULT;
+pub(super) const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The id of the fake node.
 pub(super) const ME: NodeId = NodeId([0xab; 16]);

@@ -24,6 +24,8 @@ use crate::threads::shard::Shell;
 pub(super) const COPIES: usize = 2;
 /// The line counts as moving for this long after a large write completed, in milliseconds.
 const MOVING_MS: u64 = WRITE_TIMEOUT_MS as u64 + PRESSURE_STALL_MS;
+/// The bytes of a large write that a busy node stores in a millisecond.
+const WRITTEN_BYTES_PER_MS: usize = 4 * 1024;
 /// A request with the right of way counts as moving each time so many of its bytes have arrived.
 const MOVING_BYTES: usize = 1024 * 1024;
 /// Only a request that holds over 1/`OVERDRAFT_SHARE` of the budget may overdraw it. Smaller ones
@@ -47,7 +49,7 @@ pub(crate) struct WaitQueue {
     waiting: RefCell<Vec<u32>>,
     /// When the right of way was last given.
     granted: Cell<Option<Mono>>,
-    /// When a large write last arrived whole or completed.
+    /// When a large write last completed, or should complete.
     moved: Cell<Option<Mono>>,
     /// The bytes received with the right of way, and when they last reached `MOVING_BYTES`.
     received: Cell<(usize, Option<Mono>)>,
@@ -133,7 +135,7 @@ impl Shell {
         let (before, at) = self.line.received.get();
         if before + bytes >= MOVING_BYTES {
             self.line.received.set((0, now));
-            self.line.moved.set(now);
+            self.line.moved.set(self.line.moved.get().max(now));
         } else {
             self.line.received.set((before + bytes, at));
         }
@@ -154,7 +156,8 @@ impl Shell {
     pub(super) fn review_priority(&self, slot: u32, socket: &ClientSocket, now: Mono) {
         let client = socket.client.borrow();
         if client.large.is_new.take() {
-            self.line.moved.set(Some(now));
+            let done = now.plus_ms((client.large.bytes / WRITTEN_BYTES_PER_MS) as u64);
+            self.line.moved.set(self.line.moved.get().max(Some(done)));
         }
         if self.line.first.get() == Some(slot) && !client.only_awaits_input() {
             self.end_priority(slot);
@@ -163,7 +166,7 @@ impl Shell {
 
     /// A large write has its reply, so its memory is free.
     pub(super) fn on_large_write_done(&self) {
-        self.line.moved.set(Some(self.shared.clock.mono()));
+        self.line.moved.set(self.line.moved.get().max(Some(self.shared.clock.mono())));
         self.wake_waiting();
     }
 

@@ -36,9 +36,10 @@ struct Charged<T> {
 }
 
 impl Buffers {
-    /// As much as the clients of the other port get, but room for two of the longest bodies.
+    /// As much as the clients of the other port get, but room for the longest body.
     pub(super) fn new(config: &Config) -> Self {
-        let bytes = Budget::of(config).clients.max(2 * BATCH_VALUES * config.value_bytes_max);
+        let longest = (BATCH_VALUES * config.value_bytes_max).min(HTTP_BUFFER_BYTES_MAX / 2);
+        let bytes = Budget::of(config).clients.max(longest);
         Self(Arc::new(Semaphore::new(bytes.min(HTTP_BUFFER_BYTES_MAX))))
     }
 

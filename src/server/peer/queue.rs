@@ -6,6 +6,9 @@
 //!
 //! All queues of a node also share an allowance of memory. As that runs out, shorter queues hold
 //! back clients, and those of slow peers stop growing, the longest first.
+//!
+//! One value or log entry can fill a queue alone. Such a chunk ages later, and the largest one does
+//! not count towards the bounds, or every message behind it would be lost.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,6 +29,8 @@ const WRITE_BYTES: usize = 256 * 1024;
 const ALLOWANCE_SHARE: usize = 8;
 /// Queues are counted in whole units of so many bytes, so short ones touch no shared counter.
 const UNIT_BYTES: usize = 256 * 1024;
+/// What a peer that keeps up takes of a huge chunk in a millisecond.
+const HUGE_BYTES_PER_MS: usize = 8 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
@@ -34,6 +39,8 @@ pub(super) struct Queue {
     /// Chunks of whole frames, each with the time at which it was queued.
     data: VecDeque<(Mono, Bytes)>,
     data_bytes: usize,
+    /// The size of the largest huge chunk, until the queue is shorter than that.
+    huge_bytes: usize,
     /// The chunks that the writer has taken: their size, and the time of their oldest data.
     writing_bytes: usize,
     writing_since: Option<Mono>,
@@ -88,16 +95,21 @@ impl Queue {
 
     /// Whether it takes more data, on a node with this memory budget.
     pub(super) fn has_room(&self, now: Mono, memory_bytes: usize) -> bool {
-        if self.exceeds_share(1) && self.age_ms(now) >= BACKPRESSURE_MS_MAX {
+        let bytes = self.bytes().saturating_sub(self.huge_bytes);
+        if bytes >= UNIT_BYTES && self.exceeds_share(1) && self.age_ms(now) >= BACKPRESSURE_MS_MAX {
             return false;
         }
         let burst_bytes =
             || (memory_bytes / MEMORY_SHARE).clamp(2 * LINK_QUEUE_BYTES_MAX, LINK_BURST_BYTES_MAX);
-        self.bytes() < LINK_QUEUE_BYTES_MAX
-            || self.bytes() < burst_bytes() && self.age_ms(now) < u64::from(WRITE_TIMEOUT_MS)
+        bytes < LINK_QUEUE_BYTES_MAX
+            || bytes < burst_bytes() && self.age_ms(now) < u64::from(WRITE_TIMEOUT_MS)
     }
 
-    pub(super) fn push_data(&mut self, now: Mono, frames: Bytes) {
+    pub(super) fn push_data(&mut self, mut now: Mono, frames: Bytes) {
+        if frames.len() >= LINK_QUEUE_BYTES_MAX {
+            self.huge_bytes = self.huge_bytes.max(frames.len());
+            now = now.plus_ms((frames.len() / HUGE_BYTES_PER_MS) as u64);
+        }
         self.data_bytes += frames.len();
         self.data.push_back((now, frames));
         self.count(self.bytes());
@@ -124,6 +136,9 @@ impl Queue {
             self.data_bytes -= chunk.len();
             self.writing_bytes += chunk.len();
             chunks.push(chunk);
+        }
+        if self.bytes() < self.huge_bytes {
+            self.huge_bytes = 0;
         }
         self.count(self.bytes());
     }
@@ -179,6 +194,17 @@ mod tests {
         let (queue, soon) = (holding(LINK_QUEUE_BYTES_MAX), START.plus_ms(BACKPRESSURE_MS_MAX));
         assert!(!queue.pushes_back(soon) && queue.has_room(soon, 0));
         assert!(!queue.has_room(START.plus_ms(WRITE_TIMEOUT_MS.into()), usize::MAX));
+    }
+
+    #[test]
+    fn one_huge_chunk_leaves_room_for_the_messages_behind_it() {
+        let (mut queue, late) = (Queue::default(), START.plus_ms(60_000));
+        let huge = Bytes::from(vec![0; LINK_QUEUE_BYTES_MAX]);
+        queue.push_data(START, huge.clone());
+        assert!(queue.pushes_back(START.plus_ms(BACKPRESSURE_MS_MAX)));
+        assert!(queue.has_room(late, 0) && !queue.pushes_back(late));
+        queue.push_data(START, huge);
+        assert!(!queue.has_room(late, 0));
     }
 
     #[test]

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use peerage_core::api::{Grant, Role, Tokens};
-use peerage_core::limits::{
-    CLIENT_BYTES_MIN, CONNECTIONS_RESERVED, SWEEP_MS, VALUE_BYTES_MAX_DEFAULT,
-};
+use peerage_core::limits::{CLIENT_BYTES_MIN, CONNECTIONS_RESERVED, SWEEP_MS};
 
 use super::access::wait_for;
 use super::*;
@@ -234,7 +232,7 @@ fn one_client_may_use_more_than_the_part_of_its_thread() {
         ..base
     });
     let mut client = LineClient::to(node.client_addr());
-    let value = "v".repeat(VALUE_BYTES_MAX_DEFAULT);
+    let value = "v".repeat(1024 * 1024);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}", value.len());
     assert_eq!(client.ask(&set), "+OK");
     assert_eq!(client.ask("GET k"), format!("${}", value.len()));

@@ -151,7 +151,7 @@ fn nothing_is_stored_of_a_damaged_rdb_file() {
 #[test]
 fn each_database_keeps_its_number_and_whatever_is_left_out_is_listed() {
     let Some(source) = Reference::start() else { return };
-    let node = Node::cluster(1, &[]).remove(0);
+    let node = Node::cluster(1, &["--value-bytes-max", "1MiB"]).remove(0);
     let (mut redis, mut copy, url) = (source.resp(), node.resp(), url(&source));
     send(&mut redis, ["SET k zero", "SELECT 2", "SET k two", "SELECT 0"]);
     let import = |url: &str, flags: &[&str]| import(&node, url, flags);

@@ -41,7 +41,10 @@ use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Read, Rejection};
 use crate::hash::Key;
-use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, RUN_BYTES_MAX, TURN_STEPS};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BATCH_KEYS_MAX, LARGE_SCRIPT_KEY_STEPS, RUN_BYTES_MAX,
+    TRANSACTION_OUTPUT_BYTES_MAX, TURN_STEPS,
+};
 use crate::time::Now;
 use cursor::Cursor;
 pub(crate) use keyspace::meter::Meter;
@@ -138,7 +141,7 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     let most = match transaction.impact {
         _ if transaction.is_run() => RUN_BYTES_MAX,
         Impact::Reads => ANSWER_BYTES_MAX,
-        Impact::Removes | Impact::Adds => BATCH_BYTES_MAX,
+        Impact::Removes | Impact::Adds => keyspace.limit(TRANSACTION_OUTPUT_BYTES_MAX),
     };
     let (mut results, mut bytes) = (Vec::with_capacity(transaction.statements.len()), 0);
     for statement in &transaction.statements {
@@ -157,6 +160,9 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
             return Err(with_advice(fault, command));
         }
         results.push(result);
+        if results.len() > BATCH_KEYS_MAX {
+            keyspace.meter().refund(LARGE_SCRIPT_KEY_STEPS);
+        }
     }
     keyspace.check_size()?;
     Ok(if transaction.is_block || transaction.is_run() {

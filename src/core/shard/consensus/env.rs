@@ -10,6 +10,7 @@ use super::quorums::Quorums;
 use super::snapshots::Snapshots;
 use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
+use crate::limits::BATCH_KEYS_MAX;
 use crate::shard::calls::{COLD_READS_MAX, Context, Fetch, Reader, fetch};
 use crate::shard::protocol::consensus::{Body, Envelope, GuardId, LogEntry};
 use crate::shard::protocol::ledger::Ledger;
@@ -39,6 +40,14 @@ pub(super) struct Env<'a, 'b> {
     pub(super) me: NodeId,
     /// Set when something waits for a record from the disk, or for a locked key.
     pub(super) is_stalled: bool,
+}
+
+/// Whether an entry writes pages. A large one has them after its keys, but for a rollback marker.
+fn has_pages(entry: &LogEntry) -> bool {
+    let is_small = entry.items.len() <= BATCH_KEYS_MAX;
+    let buckets = entry.items.iter().rev().map(|item| item.key.bucket);
+    buckets.take_while(|it| is_small || it.is_internal()).any(|it| it == PAGE_BUCKET)
+        || entry.items.first().is_some_and(|item| item.key.bucket == PAGE_BUCKET)
 }
 
 impl Env<'_, '_> {
@@ -154,7 +163,7 @@ impl Env<'_, '_> {
         // A leader has applied its entry together with its vote.
         let clock = self.owned().clock();
         let is_applied =
-            entry.items.iter().all(|it| it.dots.iter().all(|&dot| clock.contains(dot)));
+            entry.items.iter().rev().all(|it| it.dots.iter().all(|&dot| clock.contains(dot)));
         if is_applied && !self.owned().undo.is_torn() {
             return true;
         }
@@ -174,7 +183,8 @@ impl Env<'_, '_> {
             return (Records::from_buf([record]), true);
         }
         let (mut found, mut waiting) = (SmallVec::<[_; 2]>::new(), 0);
-        for item in &entry.items {
+        let (earlier, later) = entry.items.split_at(self.resume_index(entry));
+        for item in later.iter().chain(earlier) {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
                 continue;
             }
@@ -191,9 +201,7 @@ impl Env<'_, '_> {
             }
         }
         // A part of an entry may tear trees. Pages wait for the last part, which needs no undo.
-        let is_part = is_in_order
-            && waiting > 0
-            && entry.items.iter().any(|item| item.key.bucket == PAGE_BUCKET);
+        let is_part = is_in_order && waiting > 0 && has_pages(entry);
         if is_part {
             found.retain(|(item, _)| !self.needs_no_read(item));
         }
@@ -215,6 +223,17 @@ impl Env<'_, '_> {
         }
 
         (records, waiting == 0)
+    }
+
+    /// Where the merge of a large entry has probably got to. Its records come from disk a few at a
+    /// time, and passing the merged items again for each would take quadratic time.
+    fn resume_index(&self, entry: &LogEntry) -> usize {
+        if entry.items.len() <= BATCH_KEYS_MAX || has_pages(entry) {
+            return 0;
+        }
+        let clock = self.owned().clock();
+        let is_merged = |it: &ReplicaItem| it.dots.first().is_some_and(|&dot| clock.contains(dot));
+        entry.items.partition_point(is_merged).saturating_sub(COLD_READS_MAX)
     }
 
     /// The short path for an entry with one write (`replica/partition/successor.rs`).

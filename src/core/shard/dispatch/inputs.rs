@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
+use crate::api::size::Size;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
 use crate::hash::Token;
@@ -66,6 +67,10 @@ impl Features {
             Input::Client { ticket, mut request } => {
                 request.left_ms =
                     cx.latency.request_timeout_ms(request.left_ms, request.is_timeout_chosen);
+                if !request.is_timeout_chosen {
+                    let extra_ms = Size::of(&request.op).extra_ms();
+                    request.left_ms = request.left_ms.saturating_add(extra_ms);
+                }
                 if let Some(cost) = self.disk_queue.delays_request(cx, &request) {
                     self.disk_queue.push(cx.now.mono, Write::Client(ticket, request), cost);
                 } else if let Some(request) = self.evictor.admit(cx, ticket, request) {

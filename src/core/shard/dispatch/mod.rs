@@ -4,6 +4,7 @@ pub(crate) mod direct;
 mod disk_queue;
 mod inputs;
 pub(crate) mod observers;
+mod oversized;
 mod requests;
 mod responses;
 pub(crate) mod review;

@@ -1,6 +1,7 @@
 //! The entry point for client requests and forwarded writes.
 
 use super::inputs::Features;
+use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket};
 use crate::causality::NodeId;
@@ -48,17 +49,7 @@ impl Features {
             let Some(passed) = self.ring.pass_session(cx, ticket, request) else { return };
             request = passed;
         }
-        let settled = check_session(cx.view, &request).and_then(|()| match cx.view.layout() {
-            Some(layout) => {
-                check_request(layout, &request)?;
-                layout.buckets.apply_policy(&mut request)?;
-                cx.view.resolve_level(&mut request);
-                levels::raise_write(cx.view, &mut request);
-                check_database(cx.view, &request)
-            }
-            None => Ok(()),
-        });
-        let checked = settled
+        let checked = settle(cx, &mut request)
             .map_err(Refusal::from)
             .and_then(|()| convergent::translate(cx.view, &mut request))
             .and_then(|()| Ok(cx.view.check_placement(&request.op)?));
@@ -171,6 +162,21 @@ impl Features {
         };
         write::park_or_fail(cx, origin, partition, request, admission);
     }
+}
+
+/// Checks a client's request against the layout, and resolves its level.
+#[inline]
+fn settle(cx: &Context<'_>, request: &mut Request) -> Result<(), Fault> {
+    check_session(cx.view, request)?;
+    let Some(layout) = cx.view.layout() else { return Ok(()) };
+    check_request(layout, request)?;
+    if Size::of(&request.op).exceeds_batch() {
+        super::oversized::check(cx, layout, &request.op)?;
+    }
+    layout.buckets.apply_policy(request)?;
+    cx.view.resolve_level(request);
+    levels::raise_write(cx.view, request);
+    check_database(cx.view, request)
 }
 
 /// Leads the write of one key, which its sender has placed in `partition`.

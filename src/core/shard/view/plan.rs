@@ -6,6 +6,7 @@
 //! | a write that returns the old value | log, unless it works without a majority | log |
 //! | a SET with `KEEPTTL` or a past expiry | log, unless it works without a majority | log |
 //! | a delete without a context; EXPIRE | log, unless it works without a majority | log |
+//! | an `MSET` that is too large for a batch | log | log |
 //! | another write | plain | log |
 //! | a read of a key | plain | log; in a primary's ordinary buckets, local at level `one` |
 //! | a scan or a count | plain | plain; with a primary, after the log is applied on a majority |
@@ -34,6 +35,7 @@
 
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
+use crate::api::size::Size;
 use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{ActorExt, Object};
 use crate::cluster::Layout;
@@ -84,17 +86,16 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
         Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
             plan_write(request, key, view, facts)
         }
-        Op::Batch { items, .. } if logs_writes && spans(view, items.iter().map(|it| &it.key)) => {
-            Path::Spanning
+        Op::Batch { items, .. } if logs_writes || Size::of(&request.op).exceeds_batch() => {
+            if spans(view, items.iter().map(|it| &it.key)) { Path::Spanning } else { Path::Log }
         }
-        Op::Batch { .. } => plain_unless(logs_writes, Path::Log),
         Op::Get { .. } => plain_unless(logs_reads || is_linearizable, Path::Log),
         Op::Outcome { .. } => plain_unless(view.has_primary(), Path::Log),
         Op::Scan(_) | Op::Count { .. } | Op::Conflicts { .. } => {
             plain_unless(logs_reads, Path::PlainAfterLog)
         }
         Op::Search(search) => plain_unless(logs_reads && search.fresh, Path::PlainAfterLog),
-        Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
+        Op::Batch { .. } | Op::Explain { .. } | Op::Verify { .. } | Op::Define(_) => Path::Plain,
     }
 }
 

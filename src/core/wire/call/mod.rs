@@ -23,15 +23,12 @@ use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
 use crate::api::{
-    Access, AccessExt, Attempt, Command, Consistency, Fault, Mode, Op, Page, Read, Reply, Request,
+    Access, AccessExt, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request,
     RequestId, Scan, Transaction,
 };
 use crate::causality::Entry;
-use crate::cluster::Layout;
 use crate::hash::{self, BucketId, Key, Token};
-use crate::limits::{
-    ANSWER_BYTES_MAX, BATCH_KEYS_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS,
-};
+use crate::limits::{ANSWER_BYTES_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
@@ -299,21 +296,6 @@ impl Call {
     /// scan.
     pub(super) fn is_exclusive(&self) -> bool {
         self.is_blocking() || matches!(self.work, Work::Flush(_))
-    }
-
-    /// Refuses a DEL that would have to be atomic in this layout, and has too many keys for that.
-    pub(super) fn refuse_oversized(&mut self, layout: &Layout) {
-        let Work::Many(many) = &self.work else { return };
-        let requests = many.requests.as_slice();
-        let is_atomic_delete = |request: &Request| {
-            let Op::Delete { key, .. } = &request.op else { return false };
-            layout.mode() == Mode::PrimarySecondary || layout.is_single_partition(key.bucket)
-        };
-        if requests.len() > BATCH_KEYS_MAX && requests.iter().all(is_atomic_delete) {
-            let bytes = requests.iter().map(|request| request.op.bytes()).sum();
-            let fault = super::check::batch_too_large(requests.len(), bytes);
-            self.refuse(fault);
-        }
     }
 
     /// Answers a call that has sent no request yet.

@@ -155,9 +155,6 @@ impl Pipeline {
             self.burst_units = 0;
         }
         let (mut entry, layout) = (Entry::new(call), view.layout.as_deref());
-        if let Some(layout) = layout {
-            entry.call.refuse_oversized(layout);
-        }
         if entry.call.is_ready() {
             // It needs no shard, and its answer may repeat what was sent.
             entry.held_bytes = decoded_bytes;

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use super::answer::Body;
 use super::plan::{Planner, plain, request};
-use crate::api::{self, BatchKind, Condition, Expiry, Item, Op, Request, Session, WriteContext};
+use crate::api::{self, Condition, Expiry, Item, Op, Request, Session, WriteContext};
 use crate::hash::Key;
+use crate::limits::BATCH_KEYS_MAX;
 use crate::redis::commands::{Command, Shortcut};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
 use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::Call;
-use crate::wire::check::{self, Duplicates};
+use crate::wire::check;
 
 impl Planner {
     pub(super) fn shortcut(
@@ -165,8 +166,12 @@ impl Planner {
 
     fn del(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
         let mut keys = arguments.keys_from(1)?;
-        if keys.len() > 1 {
-            // The deletes run concurrently, so a key that is named twice could be counted twice.
+        // The deletes run concurrently, so a key that is named twice could be counted twice.
+        if keys.len() > BATCH_KEYS_MAX {
+            // In ring order, those of one partition share the entries of its log.
+            keys.sort_unstable();
+            keys.dedup();
+        } else if keys.len() > 1 {
             let mut named = BTreeSet::new();
             keys.retain(|key| named.insert(key.clone()));
         }
@@ -200,7 +205,7 @@ impl Planner {
             let value = check::value(value, self.value_bytes_max)?;
             items.push(Item::new(check::key(arguments.bucket, key)?, value));
         }
-        let op = check::batch(items, BatchKind::Any, Duplicates::LastWins)?;
+        let op = check::mset(items)?;
         check::record_writes(session, &op);
         Ok(self.one(request(op, session), Body::Done))
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::api::{Fault, Op, RequestId, WriteContext};
 use crate::hash::Key;
 use crate::limits::{
-    ANSWER_BYTES_MAX, BATCH_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, RESP_ARRAY_MAX,
+    ANSWER_BYTES_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX, RESP_ARRAY_MAX, TRANSACTION_BYTES_MAX,
 };
 use crate::wire::commands::{TABLE, Verdict};
 use crate::wire::testing::{VALUE_BYTES_MAX, World};
@@ -529,12 +529,12 @@ fn a_value_above_the_limit_is_dropped_as_it_comes_and_the_connection_stays() {
 fn a_batch_above_the_limit_is_dropped_as_it_comes_and_the_connection_stays() {
     let mut world = World::new();
     let value = "v".repeat(VALUE_BYTES_MAX);
-    let pairs = BATCH_BYTES_MAX / VALUE_BYTES_MAX + 2;
+    let pairs = TRANSACTION_BYTES_MAX / VALUE_BYTES_MAX + 2;
     assert_eq!(world.say(&format!("*{}\r\n$4\r\nMSET\r\n", 1 + 2 * pairs)), "");
     let mut answer = String::new();
     for _ in 0..pairs {
         answer.push_str(&world.say(&format!("$1\r\nk\r\n${}\r\n{value}\r\n", value.len())));
-        assert!(world.pending_bytes() <= BATCH_BYTES_MAX + VALUE_BYTES_MAX);
+        assert!(world.pending_bytes() <= TRANSACTION_BYTES_MAX + VALUE_BYTES_MAX);
     }
     assert!(answer.starts_with("-ERR the batch is too large "), "{answer}");
     assert_eq!(world.pending_bytes(), 0);

@@ -2,6 +2,7 @@
 //!
 //! A unit is one small command. Weights need only be rough, because the windows adapt.
 
+use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{Command, Consistency, Op, Request};
 use crate::cluster::View;
@@ -91,11 +92,12 @@ impl Demand {
         let placed = key.zip(view.layout.as_deref());
         let partition = placed.map(|(key, layout)| key.token.partition(layout.partitions));
         let chosen_ms = if request.is_timeout_chosen { request.left_ms } else { 0 };
+        let default_ms = START_WAIT_MS_MAX + Size::of_bytes(bytes).extra_ms();
         Some(Self {
             class,
             kind: if is_light { Kind::Light } else { Kind::Heavy },
             route: (partition, request.level),
-            wait_ms_max: if chosen_ms > 0 { chosen_ms } else { START_WAIT_MS_MAX },
+            wait_ms_max: if chosen_ms > 0 { chosen_ms } else { default_ms },
             units,
             bytes: narrow(bytes),
         })

@@ -48,7 +48,7 @@ impl Meter {
     }
 
     /// Takes some work back, unless there has been too much already.
-    pub(super) fn refund(&self, steps: u64) {
+    pub(in crate::redis::eval) fn refund(&self, steps: u64) {
         if self.steps() <= TRANSACTION_STEPS_MAX {
             self.set(self.steps().saturating_sub(steps));
         }

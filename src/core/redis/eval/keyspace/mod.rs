@@ -26,7 +26,8 @@ use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
-    SCRIPT_KEYS_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_STEPS_MAX,
+    SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_OUTPUT_BYTES_MAX,
+    TRANSACTION_STEPS_MAX,
 };
 use crate::ordering::SmallMap;
 use crate::redis::notifications::KeyEvent;
@@ -46,7 +47,7 @@ type BucketSource<'a> = dyn Fn(BucketId) -> Result<(PlacedBucket, u64), Fault> +
 pub(crate) struct Keyspace<'k> {
     environment: Environment,
     keys: SmallMap<Key, KeyState>,
-    /// Whether it began with more keys than a request may name.
+    /// Whether it began with more keys than a batch may have.
     is_large: bool,
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
@@ -210,8 +211,8 @@ impl<'k> Keyspace<'k> {
 
     /// The work of this run.
     pub(crate) fn steps(&self) -> u64 {
-        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX) - self.skipped_steps.unwrap_or(0);
-        steps.saturating_sub(self.environment.spent_steps)
+        let steps = self.meter.steps().min(TRANSACTION_STEPS_MAX);
+        steps.saturating_sub(self.skipped_steps.unwrap_or(0) + self.environment.spent_steps)
     }
 
     /// The number of its keys that have a value.
@@ -269,7 +270,12 @@ impl<'k> Keyspace<'k> {
         })
     }
 
-    /// Fails if the changed values are more than one batch may write.
+    /// A limit in bytes, which below feature level 5 is that of a batch.
+    pub(super) fn limit(&self, bytes: usize) -> usize {
+        if self.environment.feature_level < 5 { BATCH_BYTES_MAX } else { bytes }
+    }
+
+    /// Fails if the changed values are more than one transaction may write.
     pub(super) fn check_size(&self) -> Result<(), Fault> {
         let changed = self.keys.values().filter(|state| state.change != Change::None);
         let mut bytes: usize =
@@ -278,7 +284,7 @@ impl<'k> Keyspace<'k> {
             let written = self.keys.iter().filter(|(_, state)| state.change != Change::None);
             bytes += written.map(|(key, _)| key.bytes.len()).sum::<usize>();
         }
-        if bytes > BATCH_BYTES_MAX {
+        if bytes > self.limit(TRANSACTION_BYTES_MAX) {
             return Err(Fault::BatchTooLarge { keys: changed.count() as u64, bytes: bytes as u64 });
         }
         Ok(())
@@ -312,12 +318,11 @@ impl<'k> Keyspace<'k> {
         self.scope.as_ref().map_or(Ok(()), |scope| scope.check_channel(pubsub::shown(&channel)))?;
         self.check_length(message.len())?;
         self.published_bytes += channel.len() + message.len();
-        if self.published_bytes > BATCH_BYTES_MAX
-            || self.published.len() == TRANSACTION_COMMANDS_MAX
-        {
+        let bytes_max = self.limit(TRANSACTION_OUTPUT_BYTES_MAX);
+        if self.published_bytes > bytes_max || self.published.len() == TRANSACTION_COMMANDS_MAX {
             return Err(aborted(format!(
                 "a transaction may publish at most {TRANSACTION_COMMANDS_MAX} messages and \
-                 {BATCH_BYTES_MAX} bytes"
+                 {bytes_max} bytes"
             )));
         }
         self.published.push((channel, message));
@@ -410,7 +415,7 @@ impl<'k> Keyspace<'k> {
         // A collection above a limit that was lowered may still shrink.
         if page_bytes.is_none() && bytes > before {
             self.check_length(bytes)?;
-        } else if is_changed && written > BATCH_BYTES_MAX {
+        } else if is_changed && written > self.limit(TRANSACTION_BYTES_MAX) {
             self.check_size()?;
         }
         result

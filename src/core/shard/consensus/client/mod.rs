@@ -23,6 +23,7 @@ use super::partition_map::PartitionMap;
 use super::quorums::Quorums;
 use super::stalls::Stalls;
 use super::timers::{Alarm, Timers};
+use crate::api::size::Size;
 use crate::api::{Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
@@ -217,7 +218,10 @@ impl Submission {
         let margin_ms = (u64::from(MARGIN_MS) + distance_ms).min(margin_ms_max);
         let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
         // A large transaction keeps many leaders busy, and takeovers would only add to that.
-        let busy_ms = self.job.task.step().map_or(0, |it| (it.patience_ms / 2).min(left_ms / 4));
+        let busy_ms = match self.job.task.command() {
+            Some(command) => Size::of_command(command).extra_ms().min(left_ms) / 2,
+            None => self.job.task.step().map_or(0, |it| (it.patience_ms / 2).min(left_ms / 4)),
+        };
         let retry_ms = Patience::LogLeader(&self.job).ms(cx).max(busy_ms.into())
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
         let body = Body::Submit {

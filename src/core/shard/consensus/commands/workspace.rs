@@ -23,14 +23,21 @@ use crate::api::{Fault, collection};
 use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token, fold};
-use crate::limits::COLLECTION_PAGE_BYTES;
+use crate::limits::{BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LINK_FRAME_BYTES_MAX};
 use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
+use crate::redis::aborted;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::page_cache::WrittenPages;
 use crate::shard::protocol::ReplicaItem;
 use crate::time::Hlc;
+
+/// About the bytes that a key or a value takes in an entry besides its own, and those of a dot.
+const ITEM_BYTES: usize = 48;
+const DOT_BYTES: usize = 13;
+/// So much always fits into the part of the reserve that is kept for deletes.
+const DELETES_BYTES: usize = 2 * 1024 * 1024;
 
 /// What one command does to its keys.
 pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
@@ -219,6 +226,9 @@ impl Workspace {
     }
 
     pub(super) fn check_room(&self, effects: &Effects) -> Result<(), Fault> {
+        if effects.len() > BATCH_KEYS_MAX {
+            self.check_many_keys(effects)?;
+        }
         if let Some(bytes_max) = self.room.bytes_max {
             let bytes: usize = effects.iter().map(|(key, it)| self.disk_bytes(key, it)).sum();
             if bytes > bytes_max.saturating_sub(self.bytes) {
@@ -229,6 +239,31 @@ impl Workspace {
         let lacking = if *fault == Fault::DiskFull { Growth::Disk } else { Growth::DiskAndMemory };
         let fits = effects.iter().all(|(key, effect)| self.growth(key, effect) < lacking);
         if fits { Ok(()) } else { Err(fault.clone()) }
+    }
+
+    /// Fails unless an entry fits a frame and the disk. With many keys, their names and versions
+    /// can take far more than their values.
+    #[cold]
+    fn check_many_keys(&self, effects: &Effects) -> Result<(), Fault> {
+        let (mut names, mut values) = (0, self.bytes);
+        for (key, effect) in effects {
+            names += ITEM_BYTES + key.bytes.len() + DOT_BYTES * self.object(key).ctx.len();
+            values += match effect {
+                Effect::Delete => 0,
+                Effect::Store { payload, .. } => ITEM_BYTES + payload.len(),
+                Effect::StoreInPages { collection, .. } => ITEM_BYTES + collection.written_bytes(),
+            };
+        }
+        // An offer names each key again, with the version that was read.
+        let bytes = values + names * (1 + usize::from(self.round.is_some()));
+        if bytes > LINK_FRAME_BYTES_MAX / 8 * 7 {
+            return Err(aborted(format!(
+                "its keys would take {bytes} bytes with their versions, which is too much for one \
+                 partition; work in parts"
+            )));
+        }
+        let fits = self.room.bytes_max.is_none_or(|max| names + values <= max + DELETES_BYTES);
+        if fits { Ok(()) } else { Err(Fault::DiskFull) }
     }
 
     /// The bytes that an effect takes from the headroom. Deletes have their own part of the

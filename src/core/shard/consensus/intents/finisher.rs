@@ -29,6 +29,8 @@ const TURN_MS: u64 = 400;
 const UNREACHABLE_MS: u64 = 250;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
+/// A large one stays so long for each partition, because its coordinator resolves a few at a time.
+const PARTICIPANT_MS: u64 = 40;
 /// The timeout of a step, and the time between two tries, in milliseconds within one site.
 const STEP_MS: u64 = 3_000;
 const RETRY_MS: u64 = 1_000;
@@ -122,8 +124,10 @@ fn start_overdue(
         (intent.id, intent.home, Some(partition), patience_ms)
     });
     let here = Home { partition, log: Actor::default() };
-    let decisions =
-        ledger.decisions.iter().map(|it| (it.id, here, None, DECISION_MS + distance_ms));
+    let decisions = ledger.decisions.iter().map(|it| {
+        let resolving_ms = PARTICIPANT_MS * it.others.len() as u64;
+        (it.id, here, None, DECISION_MS.max(resolving_ms) + distance_ms)
+    });
     let known = std::mem::take(schedules);
     for (id, home, locked, patience_ms) in intents.chain(decisions) {
         let new = Schedule { first_seen: now, next_try: now };

@@ -29,6 +29,7 @@ use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
 use crate::causality::NodeId;
+use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::{
@@ -91,6 +92,11 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<(), Resign> {
+        if !self.replies.is_empty()
+            && self.newest_entry().is_some_and(|it| it.items.len() > BATCH_KEYS_MAX)
+        {
+            self.requests.large_scripts.stay_busy(env, self.proposer.term.ballot);
+        }
         self.check_leadership(env, replica)?;
         self.requests.blocked.round_trip_ms = env.round_trip_ms();
         self.renew_ballot(env, replica)?;

@@ -82,6 +82,7 @@ impl Leader {
             Fetch::Waiting => return Ok(None),
             Fetch::Corrupt => return Err(step_down(env, replica)),
         }
+        self.requests.large_scripts.before_round(env, self.proposer.term.ballot);
         let has_capacity = !self.defer_if_turn_is_spent(env)
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX;
         Ok((has_capacity && replica.results.load(env, &head)).then_some(head))

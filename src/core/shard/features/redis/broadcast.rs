@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::Redis;
 use super::filter::Filter;
+use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Fault, Op, Request};
 use crate::causality::NodeId;
@@ -251,7 +252,9 @@ impl BroadcastOp {
             targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
         }
         let nodes: Vec<NodeId> = targets.iter().map(|&(node, ..)| node).collect();
-        let (id, left_ms) = (cx.operations.open(), Patience::Broadcast(&nodes).limit(cx, left_ms));
+        let extra_ms = Size::of_bytes(broadcast.bytes()).extra_ms();
+        let patience_ms = Patience::Broadcast(&nodes).limit(cx, left_ms) + extra_ms;
+        let (id, left_ms) = (cx.operations.open(), left_ms.min(patience_ms));
         for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
             let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
             let request = Request::new(Op::Conditional(Box::new(command)));

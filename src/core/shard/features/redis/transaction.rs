@@ -16,6 +16,7 @@ use rand::RngExt;
 
 use super::blocking::BlockingOp;
 use super::receivers::ReceiversOp;
+use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
 use crate::cluster::LayoutExt;
@@ -187,6 +188,7 @@ impl TransactionOp {
         let spans = transaction.spans(layout.partitions);
         let may_be_batch = spans
             && !layout.is_linearizable(transaction.bucket.id())
+            && !Size::of_transaction(&transaction).exceeds_batch()
             && is_unconditional(&transaction);
         if spans && !may_be_batch && !layout.has_level_5() {
             return Err(Rejection::SeveralPartitions.into());

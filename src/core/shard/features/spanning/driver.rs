@@ -116,6 +116,7 @@ impl Operation for SpanningOp {
                 let setback = self.on_reply(partition, *reply, cx.now.mono).err();
                 let both = setback.into_iter().chain(self.setback.take());
                 self.setback = both.max_by_key(Setback::weight);
+                self.rounds.send_backlog(cx, self.setback.is_some());
                 self.advance(cx)
             }
             Event::Timer => self.advance(cx),

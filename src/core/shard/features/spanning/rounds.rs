@@ -4,16 +4,19 @@
 //! The log's client answers every step by its deadline. Unless the client chose a timeout, each
 //! round gets the default one anew: waiting for a hot key is no error, but a silent partition is.
 //!
+//! A large round is sent a few steps at a time. All at once, they would overflow the links, and
+//! keep the leaders silent for so long that others take over and the attempt fails.
+//!
 //! Only older transactions can be ahead in a line, and the reservation of a silent one lapses. So
 //! a line moves unless an intent stays, for example because its home has no majority.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::api::transaction::Arrival;
 use crate::api::{Fault, Request};
 use crate::hash::PartitionId;
 use crate::limits::{
-    INTENT_PATIENCE_MS, LARGE_SCRIPT_TIMEOUT_MS, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS,
+    INTENT_PATIENCE_MS, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, TIMEOUT_MS_MAX,
     WRITE_TIMEOUT_MS,
 };
 use crate::shard::calls::log_requests::{copies_for, submit_step};
@@ -33,6 +36,12 @@ const KEYS_PER_MS: usize = 10;
 const BYTES_PER_MS: usize = 2_000;
 /// The same for a partition, whose log may need an election first, in milliseconds.
 const PARTITION_MS: usize = 5;
+/// The most that the size of a transaction adds to its time, in milliseconds.
+const ALLOWANCE_MS_MAX: u64 = 100_000;
+/// The weight of the steps in flight from which further ones wait. A step weighs its bytes, and
+/// some more for each key.
+const WINDOW_BYTES: usize = 4 * 1024 * 1024;
+const KEY_BYTES: usize = 512;
 
 #[derive(Debug)]
 pub(super) struct Rounds {
@@ -49,6 +58,9 @@ pub(super) struct Rounds {
     slowest_ms: u64,
     round_began: Mono,
     unanswered: usize,
+    /// The unanswered steps that are yet to be sent, and the weight of the others.
+    backlog: VecDeque<(PartitionId, Step)>,
+    sent_bytes: usize,
     /// The partitions in which it may have a reservation or an intent.
     participants: BTreeMap<PartitionId, Participant>,
 }
@@ -57,6 +69,8 @@ pub(super) struct Rounds {
 struct Participant {
     permit: Permit,
     may_have_intent: bool,
+    /// The weight of its step in flight.
+    sent_bytes: usize,
     /// When the current attempt last sent a step there.
     contacted: Option<Mono>,
     /// The last intent that it has waited for there, and since when.
@@ -75,6 +89,8 @@ impl Rounds {
             slowest_ms: 0,
             round_began: cx.now.mono,
             unanswered: 0,
+            backlog: VecDeque::new(),
+            sent_bytes: 0,
             participants: BTreeMap::new(),
         }
     }
@@ -83,7 +99,7 @@ impl Rounds {
     pub(super) fn allow_for(&mut self, partitions: usize, keys: usize, bytes: usize) {
         let partitions = partitions.max(self.participants.len());
         let ms = PARTITION_MS * partitions + keys / KEYS_PER_MS + bytes / BYTES_PER_MS;
-        self.work_ms = self.work_ms.max(ms as u64).min(LARGE_SCRIPT_TIMEOUT_MS);
+        self.work_ms = self.work_ms.max(ms as u64).min(ALLOWANCE_MS_MAX);
     }
 
     pub(super) fn work_ms(&self) -> u64 {
@@ -92,7 +108,7 @@ impl Rounds {
 
     /// What its size adds to timeouts, which must hold on a busy machine too.
     fn allowance_ms(&self) -> u64 {
-        (4 * self.work_ms).min(LARGE_SCRIPT_TIMEOUT_MS)
+        (4 * self.work_ms).min(ALLOWANCE_MS_MAX)
     }
 
     /// The time for a round that begins now, in milliseconds.
@@ -103,7 +119,7 @@ impl Rounds {
         } else {
             now.plus_ms(timeout_ms).plus_ms(self.allowance_ms())
         };
-        remaining_ms_floor(now, deadline)
+        remaining_ms_floor(now, deadline).min(TIMEOUT_MS_MAX)
     }
 
     /// Fails if it is too late to go on reading. A round is never cut short, because that could
@@ -171,12 +187,38 @@ impl Rounds {
 
     /// Adds a step to the current round.
     pub(super) fn ask(&mut self, cx: &mut Context<'_>, partition: PartitionId, mut step: Step) {
-        let (now, origin) = (cx.now.mono, cx.origin_of(self.operation, partition.0.into()));
+        let now = cx.now.mono;
         (self.unanswered, self.round_began) = (self.unanswered + 1, now);
         step.patience_ms = u32::try_from(self.patience_ms(cx)).unwrap_or(u32::MAX);
         let participant = self.participants.entry(partition).or_default();
         participant.contacted = Some(now);
         participant.may_have_intent |= matches!(step.action, Action::Prepare { .. });
+        if self.sent_bytes < WINDOW_BYTES {
+            self.send(cx, partition, step);
+        } else {
+            self.backlog.push_back((partition, step));
+        }
+    }
+
+    /// Sends the steps for which an answer has made room. A round that `has_failed` drops them,
+    /// unless they apply a commit.
+    pub(super) fn send_backlog(&mut self, cx: &mut Context<'_>, has_failed: bool) {
+        while self.sent_bytes < WINDOW_BYTES
+            && let Some((partition, step)) = self.backlog.pop_front()
+        {
+            if has_failed && !matches!(step.action, Action::Resolve(_)) {
+                self.unanswered -= 1;
+            } else {
+                self.send(cx, partition, step);
+            }
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, partition: PartitionId, step: Step) {
+        let (now, origin) = (cx.now.mono, cx.origin_of(self.operation, partition.0.into()));
+        let bytes = step.bytes() + KEY_BYTES * step.keys.len();
+        self.sent_bytes += bytes;
+        self.participants.entry(partition).or_default().sent_bytes += bytes;
         match self.copies(cx, partition, step.is_write()) {
             Ok(copies) => submit_step(cx, origin, (partition, self.left_ms(now)), step, copies),
             Err(fault) => cx.fail(origin, fault),
@@ -200,6 +242,9 @@ impl Rounds {
     pub(super) fn on_answer(&mut self, request_index: usize, now: Mono) -> Option<PartitionId> {
         let number = u16::try_from(request_index).ok().filter(|_| request_index != UNAWAITED)?;
         self.unanswered -= 1;
+        if let Some(participant) = self.participants.get_mut(&PartitionId(number)) {
+            self.sent_bytes -= std::mem::take(&mut participant.sent_bytes);
+        }
         self.slowest_ms = self.slowest_ms.max(now.ms_since(self.round_began));
         Some(PartitionId(number))
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::api::transaction::Statement;
-use crate::api::{Attempt, Command, Op, Outcome, Reply, Request, RequestId};
+use crate::api::{Attempt, Command, Consistency, Fault, Op, Outcome, Reply, Request, RequestId};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
-use crate::limits::{SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
+use crate::limits::{BATCH_KEYS_MAX, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value, commands};
 use crate::shard::SpanningCounts;
@@ -57,6 +57,19 @@ fn counts(world: &World, node: usize) -> SpanningCounts {
 
 fn open_intents(world: &World) -> usize {
     world.nodes.iter().filter(|it| it.is_up).map(|it| it.units[0].shard.open_intents()).sum()
+}
+
+#[test]
+fn a_transaction_beyond_a_batch_needs_level_5_and_then_commits_at_any_consistency() {
+    let names: Vec<String> = (0..=BATCH_KEYS_MAX).map(|number| format!("k{number}")).collect();
+    let mut request = multi(&format!("MSET {} v", names.join(" v ")));
+    request.level = Consistency::One;
+    let refusal = cluster(16, 200).at_level(4).call(0, request.clone());
+    assert!(matches!(refusal, Reply::Fault(Fault::BatchTooLarge { .. })), "{refusal:?}");
+    let mut world = cluster(16, 200);
+    value(&world.call(0, request));
+    assert_eq!(run(&mut world, "DEL k0 k1 k5000 k10000 k10001"), numbers([4]));
+    assert_eq!(counts(&world, 0), SpanningCounts { commits: 2, conflicts: 0, aborts: 0 });
 }
 
 #[test]

@@ -20,8 +20,8 @@ use crate::api::{Consistency, Fault, Port, Session};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::limits::{
-    BATCH_BYTES_MAX, INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
-    UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
+    INLINE_BYTES_MAX, RESP_ARRAY_MAX, RESP_BULK_BYTES_MAX, RESP_NAMES_BYTES_MAX,
+    TRANSACTION_BYTES_MAX, UNAUTHENTICATED_ARGUMENTS_MAX, UNAUTHENTICATED_BYTES_MAX,
 };
 use crate::redis::Arguments;
 use crate::redis::pubsub::{Change, Delivery, Topic};
@@ -424,8 +424,7 @@ impl Decoder {
             let max = check::length(self.value_bytes_max);
             return Some(Fault::ValueTooLarge { bytes: check::length(length), max });
         }
-        let command_bytes_max = self.value_bytes_max.max(BATCH_BYTES_MAX) + RESP_NAMES_BYTES_MAX;
-        if self.command_bytes > command_bytes_max {
+        if self.command_bytes > TRANSACTION_BYTES_MAX {
             return Some(check::batch_too_large(self.marks.len() / 2, self.command_bytes));
         }
         None
@@ -446,7 +445,7 @@ impl Decoder {
     }
 }
 
-const _: () = assert!(RESP_NAMES_BYTES_MAX > 999 && BATCH_BYTES_MAX > 999 * 999);
+const _: () = assert!(RESP_NAMES_BYTES_MAX > 999 && TRANSACTION_BYTES_MAX > 999 * 999);
 
 /// Marks the arguments of a whole command of short parts; returns its length.
 fn mark_all(buffer: &[u8], marks: &mut Vec<Range<usize>>) -> Option<usize> {

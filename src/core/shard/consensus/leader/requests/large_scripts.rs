@@ -1,10 +1,12 @@
-//! Gives a script more time once it has found more keys than a request may name.
+//! Gives a script more time once it has found more keys than a batch may have.
 //!
 //! Reading them and running the script can take seconds, in which the leader is silent. So it tells
-//! the coordinator to wait, and the other replicas not to take over.
+//! the coordinator to wait, and the other replicas not to take over. A request that is large from
+//! the start has its time already, and only needs the latter.
 
 use super::{Caller, Waiter};
 use crate::api::RequestId;
+use crate::api::size::Size;
 use crate::limits::{BATCH_KEYS_MAX, LARGE_SCRIPT_TIMEOUT_MS, TURN_STEPS};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Ballot, Body, Done, Job};
@@ -12,12 +14,16 @@ use crate::time::Mono;
 
 /// How long a leader may be silent after it has announced a run, in milliseconds.
 pub(crate) const BUSY_MS: u64 = 10_000;
+/// How often it says so again, in milliseconds.
+const RENEWAL_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct LargeScripts {
     /// The scripts that have been given more time.
     prolonged: Vec<(Caller, Option<RequestId>)>,
     busy_until: Mono,
+    /// Whether a large request has arrived since the last round began.
+    has_unannounced: bool,
 }
 
 impl LargeScripts {
@@ -47,6 +53,37 @@ impl LargeScripts {
             caller.answer(env, Done::Prolonged);
             self.prolonged.push((*caller, waiter.job.id));
         }
+        self.announce(env, ballot);
+    }
+
+    /// Notes a new request of so many bytes.
+    #[inline]
+    pub(super) fn on_request(&mut self, job: &Job, bytes: usize) {
+        // Every key or command takes a byte.
+        if bytes > BATCH_KEYS_MAX {
+            let of_step = || Size { keys: job.task.keys().count(), ..Size::of_bytes(bytes) };
+            self.has_unannounced |=
+                job.task.command().map_or_else(of_step, Size::of_command).is_large();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn before_round(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
+        if std::mem::take(&mut self.has_unannounced) {
+            self.stay_busy(env, ballot);
+        }
+    }
+
+    /// Tells the other replicas that the leader is busy, unless it has just done so.
+    #[cold]
+    pub(crate) fn stay_busy(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
+        if !self.is_busy(env.now().plus_ms(BUSY_MS - RENEWAL_MS)) && env.cx.view.has_level_4() {
+            self.announce(env, ballot);
+        }
+    }
+
+    fn announce(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
+        let now = env.now();
         self.busy_until = now.plus_ms(BUSY_MS);
         for node in env.quorums.members() {
             env.send(node, Body::Busy(ballot));

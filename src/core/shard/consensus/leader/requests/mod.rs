@@ -90,7 +90,9 @@ impl Requests {
             if let Some(step) = waiter.job.task.step() {
                 self.reserve(waiter.caller, step);
             }
-            self.queued_bytes += waiter.bytes();
+            let bytes = waiter.bytes();
+            self.large_scripts.on_request(&waiter.job, bytes);
+            self.queued_bytes += bytes;
             self.queue.push_back(waiter);
         } else {
             waiter.caller.answer(env, Done::Elsewhere(None));

@@ -1,0 +1,137 @@
+"""The longest values and the largest commands, with the default limits, in each kind of bucket.
+
+Without PEERAGE_FULL, only a single node in standalone mode gets all 500,000 keys.
+"""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+from harness import IS_FULL, IS_TIMED, ErrorReply, encode, wait_for
+from harness.case import Case
+
+VALUE = os.urandom(8 << 20).hex()
+KEYS_MAX = 500_000
+STANDALONE = ("--redis-mode", "standalone")
+
+
+def patiently(client, *words):
+    """Repeats a command that a busy machine has not finished in time."""
+
+    def attempt():
+        try:
+            return [client.call(*words)]
+        except ErrorReply as error:
+            if IS_TIMED or str(error).startswith(("ERR", "OOM")):
+                raise AssertionError(error) from error
+            return None
+
+    return wait_for(words[0], attempt)[0]
+
+
+def multi(client, keys, value):
+    sets = b"".join(b"SET %s %d\r\n" % (key, value) for key in keys)
+    client.socket.sendall(encode("MULTI") + sets)
+    for _ in range(len(keys) + 1):
+        client.read_line()
+    return client.call("EXEC")
+
+
+def mset(client, keys, value):
+    return client.call("MSET", *(word for key in keys for word in (key, value)))
+
+
+def names(count):
+    return [b"key:%d" % number for number in range(count)]
+
+
+class Limits(Case):
+    def start(self, count, *flags):
+        nodes = self.cluster(count, "--shards", 1 if count > 1 else 2, *flags)
+        for node in nodes:
+            self.addCleanup(node.kill)
+        return nodes
+
+    def connect(self, node, database=0):
+        return self.enterContext(node.connect(database))
+
+    def check_values(self, nodes, database=0):
+        writer, reader = self.connect(nodes[0], database), self.connect(nodes[-1], database)
+        kinds = [
+            (("SET", "string"), ("GET", "string"), VALUE),
+            (("RPUSH", "list", "first"), ("LINDEX", "list", 1), VALUE),
+            (("HSET", "hash", "field"), ("HGET", "hash", "field"), VALUE),
+            (("SADD", "set"), ("SMEMBERS", "set"), [VALUE]),
+            (("ZADD", "sorted", 1), ("ZRANGE", "sorted", 0, -1), [VALUE]),
+            (("XADD", "stream", "1-1", "f"), ("XRANGE", "stream", 1, 1), [["1-1", ["f", VALUE]]]),
+        ]
+        has_all = IS_FULL or len(nodes) == 1 and database == 1
+        for write, read, expected in kinds if has_all else kinds[:2]:
+            writer.call(*write, VALUE)
+            self.assertTrue(patiently(reader, *read) == expected, read)
+            patiently(writer, "DEL", write[1])
+        reader.call("SUBSCRIBE", "news")
+        writer.call("PUBLISH", "news", VALUE)
+        self.assertTrue(reader.receive() == ["message", "news", VALUE])
+        reader.close()
+
+    def check_keys(self, nodes, count, database=0):
+        writer, reader = self.connect(nodes[0], database), self.connect(nodes[-1], database)
+        keys = names(KEYS_MAX if IS_FULL else count)
+        sample = keys[:: len(keys) // 100] + keys[-1:]
+        self.assertEqual(mset(writer, keys, b"1"), "OK")
+        self.assertEqual(set(patiently(reader, "MGET", *sample)), {"1"})
+        self.assertTrue(multi(writer, keys, 2) == ["OK"] * len(keys))
+        self.assertEqual(set(patiently(reader, "MGET", *sample)), {"2"})
+        self.assertEqual(writer.call("DEL", *keys), len(keys))
+        self.assertEqual(patiently(reader, "EXISTS", *sample), 0)
+
+    def check_sharded(self, count, keys):
+        nodes = self.start(count)
+        nodes[0].cli("bucket", "create", "db1", "--linearizable")
+        for database in (0, 1):
+            self.check_keys(nodes, keys, database)
+        for database in (0, 1):
+            self.check_values(nodes, database)
+
+    def test_ordinary_and_linearizable_buckets_on_one_node(self):
+        self.check_sharded(1, 12_000)
+
+    def test_ordinary_and_linearizable_buckets_on_five_nodes(self):
+        self.check_sharded(5, 12_000)
+
+    def test_standalone_mode_on_one_node(self):
+        nodes = self.start(1, *STANDALONE)
+        self.check_values(nodes)
+        self.check_keys(nodes, KEYS_MAX)
+
+    def test_standalone_mode_on_five_nodes(self):
+        nodes = self.start(5, *STANDALONE)
+        self.check_keys(nodes, 12_000)
+        self.check_values(nodes)
+
+    def test_a_command_beyond_a_limit_applies_nothing(self):
+        (node,) = self.start(1, "--memory-bytes", "512MiB")
+        client, keys = self.connect(node), names(KEYS_MAX + 1)
+        client.call("SET", keys[0], "old")
+        for reason, attempt in [
+            ("the limit is 16777216", lambda: client.call("RPUSH", "list", "a", VALUE + "x")),
+            ("at most 500000 keys", lambda: client.call("DEL", *keys)),
+            ("batch is too large", lambda: mset(client, keys, b"1")),
+            ("batch is too large", lambda: mset(client, keys[:5], VALUE)),
+            ("raise memory_bytes", lambda: mset(client, keys[:-1], b"1")),
+        ]:
+            self.assertRaisesRegex(ErrorReply, reason, attempt)
+        self.assertEqual(patiently(client, "GET", keys[0]), "old")
+        self.assertEqual(patiently(client, "DBSIZE"), 1)
+
+    def test_ten_writers_of_the_longest_values_stay_within_the_memory_budget(self):
+        for count, budget in [(1, 256 << 20), (5, 512 << 20)][: 2 if IS_FULL else 1]:
+            nodes = self.start(count, "--memory-bytes", budget)
+            clients = [self.connect(nodes[0]) for _ in range(10)]
+
+            def write(number, client):
+                return [patiently(client, "SET", number, VALUE) for _ in range(2)]
+
+            with ThreadPoolExecutor(10) as pool:
+                self.assertEqual(list(pool.map(write, range(10), clients)), [["OK"] * 2] * 10)
+            self.assertLess(max(node.memory_bytes("VmHWM") for node in nodes), budget)
