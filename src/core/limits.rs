@@ -346,7 +346,12 @@ pub const UNAUTHENTICATED_BYTES_MAX: usize = 16 * 1024;
 pub const UNAUTHENTICATED_REPLY_BYTES_MAX: usize = 1024;
 /// Bytes of the buckets, prefixes and channels of one token, as the tokens file spells them.
 pub const SCOPE_BYTES_MAX: usize = 4 * 1024;
-/// Failed authentications from one address within [`AUTH_FAILURES_MS`] before it is locked out.
+/// Cluster secrets that a node accepts at once: the old one and the new one. More are an error.
+pub const CLUSTER_SECRETS_MAX: usize = 2;
+/// How long a link stays open to a peer that has only a retired cluster secret, in milliseconds.
+pub const RETIRED_SECRET_MS: u64 = 5_000;
+/// Wrong tokens from one address within [`AUTH_FAILURES_MS`] before it is locked out. A token that
+/// the node has already refused or revoked does not count.
 pub const AUTH_FAILURES_MAX: u32 = 5;
 /// The window for counting failed authentications, and the lockout time, in milliseconds.
 pub const AUTH_FAILURES_MS: u64 = 60_000;

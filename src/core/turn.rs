@@ -88,6 +88,15 @@ pub struct Turn {
     pub changes: Vec<(BucketChange, u32)>,
 }
 
+/// One shard's part of the settings that can change while a node runs.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkerLimits {
+    pub memory_bytes: usize,
+    /// The part of `memory_bytes` that cached values may take.
+    pub cache_bytes: usize,
+    pub sync_bytes_per_s: u64,
+}
+
 /// Output that waits for puts to become durable, in the order of those puts.
 #[derive(Debug)]
 pub struct HeldBack<T>(VecDeque<(Seq, T)>);
@@ -282,6 +291,15 @@ impl Worker {
         let per_mille =
             self.store.needed_bytes().saturating_mul(1_000) / self.store.budget.max.max(1);
         (per_mille, self.store.is_out_of_memory())
+    }
+
+    /// Applies changed settings. The value caches shrink in the next turn, and the shard's tables
+    /// when they are next written.
+    pub fn set_limits(&mut self, limits: WorkerLimits) {
+        (self.store.budget.max, self.store.cache_max) = (limits.memory_bytes, limits.cache_bytes);
+        self.shard.fit_memory(MemoryBudget(limits.memory_bytes));
+        self.shard.enable_page_cache(limits.cache_bytes);
+        self.shard.set_repair_rate(limits.sync_bytes_per_s);
     }
 
     /// Changes the memory budget of the store, as a fault of the simulator.

@@ -37,6 +37,8 @@ pub struct Extras {
     pub http_hosts: Vec<String>,
     /// What answers `redis-cli --rdb`; `None` = it is refused.
     pub rdb_writer: Option<RdbWriter>,
+    /// The cluster secrets that the node has besides that of its options, during a rotation.
+    pub more_secrets: Vec<cluster::Secret>,
     pub tls: TlsOptions,
     pub slow_log: SlowLogSettings,
     pub keyspace_events: EventFlags,
@@ -60,6 +62,7 @@ impl Default for Extras {
             http_port: None,
             http_hosts: Vec::new(),
             rdb_writer: None,
+            more_secrets: Vec::new(),
             tls: TlsOptions::default(),
             slow_log: SlowLogSettings::default(),
             keyspace_events: EventFlags::default(),

@@ -168,7 +168,8 @@ pub(super) fn review(shared: &Shared) {
     let (health, gauges) = (&shared.health, &shared.stats.gauges);
     let mut has_warned = health.has_warned.lock().unwrap_or_else(PoisonError::into_inner);
     let fill = health.fill_per_mille() / 10;
-    gauges.set_memory(shared.memory.clients() as u64, shared.memory.stores() as u64, fill);
+    let (memory, budget) = (&shared.memory, shared.memory.budget().total as u64);
+    gauges.set_memory(budget, memory.clients() as u64, memory.stores() as u64, fill);
     if fill >= MEMORY_WARNING_PERCENT && !*has_warned {
         log!(WARN,
             node = %shared.name,

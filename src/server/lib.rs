@@ -8,6 +8,7 @@
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 
+mod audit;
 mod client;
 mod data_dir;
 mod exposure;
@@ -23,6 +24,7 @@ mod node;
 mod os;
 mod panic;
 mod peer;
+mod reload;
 mod room;
 mod search;
 mod shared;

@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use peerage_core::limits::OUTPUT_LINES_MAX;
 use serde::{Deserialize, Serialize};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use crate::log_target::log;
 
@@ -20,6 +22,7 @@ use crate::log_target::log;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static OUTPUT: OnceLock<Output> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,16 +65,16 @@ pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
     if OUTPUT.set(Output { format, stdout, stderr: stderr.clone() }).is_err() {
         return Ok(());
     }
-    let filter =
-        EnvFilter::try_from_env("PEERAGE_LOG").unwrap_or_else(|_unset| EnvFilter::new(level));
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let (filter, handle) = reload::Layer::new(filter_or(level));
+    FILTER.get_or_init(|| handle);
+    let logs = tracing_subscriber::registry().with(filter);
+    let lines = tracing_subscriber::fmt::layer()
         .log_internal_errors(false)
         .with_writer(move || stderr.clone());
     // An application that embeds the command line may have its own subscriber.
     let _ = match format {
-        LogFormat::Text => logs.with_ansi(io::stderr().is_terminal()).try_init(),
-        LogFormat::Json => logs.json().flatten_event(true).try_init(),
+        LogFormat::Text => logs.with(lines.with_ansi(io::stderr().is_terminal())).try_init(),
+        LogFormat::Json => logs.with(lines.json().flatten_event(true)).try_init(),
     };
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -82,6 +85,23 @@ pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
         flush();
     }));
     Ok(())
+}
+
+/// Changes the level of a node's log. Every level keeps the audit trail. Without a level,
+/// `PEERAGE_LOG` applies, or else `info`.
+pub fn set_level(level: Option<&str>) {
+    let filter = match level {
+        Some(level) => EnvFilter::new(format!("{level},peerage::server::audit=info")),
+        None => filter_or("info"),
+    };
+    if let Some(handle) = FILTER.get() {
+        // Fails only if the application has its own subscriber.
+        let _ = handle.reload(filter);
+    }
+}
+
+fn filter_or(level: &str) -> EnvFilter {
+    EnvFilter::try_from_env("PEERAGE_LOG").unwrap_or_else(|_unset| EnvFilter::new(level))
 }
 
 /// Prints a status line on stdout. In the JSON format it is a log line instead, because log

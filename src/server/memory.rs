@@ -18,6 +18,9 @@
 //! Outside the budget a node uses about 10 MB for threads, up to one segment during compaction, and
 //! up to 5 % of the budget (at least 6 MB) for recent writes that another replica may lack.
 //!
+//! A reload can change the budget. The bounds of segments, bitmaps, dot logs, HTTP buffers and the
+//! queue of the search index, and the tuning of the allocator, follow only at the next start.
+//!
 //! Log replay needs more than a running node: about 45 bytes for each key in the log, 18 more with
 //! a TTL, and about four segments. A deleted key counts until compaction has dropped its tombstone.
 
@@ -61,7 +64,8 @@ pub(crate) struct Budget {
 /// Current memory use per shard: its store and its client buffers.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    pub(crate) budget: Budget,
+    /// The whole budget, and the share for client buffers.
+    budget: (AtomicUsize, AtomicUsize),
     taken: Vec<(AtomicUsize, AtomicUsize)>,
     /// The filters and bitmaps of the log. Each store counts a part of them as its own.
     pub(crate) wal: AtomicUsize,
@@ -145,13 +149,30 @@ impl Memory {
         let taken = (0..shards).map(|_| Default::default()).collect();
         let links = Arc::new(LinkMemory::new(budget.total));
         Self {
-            budget,
+            budget: (budget.total.into(), budget.clients.into()),
             taken,
             links,
             wal: AtomicUsize::new(0),
             outpaced_shards: AtomicUsize::new(0),
             is_overdrawn: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn budget(&self) -> Budget {
+        let total = self.budget.0.load(Ordering::Relaxed);
+        let clients = self.budget.1.load(Ordering::Relaxed);
+        Budget { total, clients, stores: total.saturating_sub(clients) }
+    }
+
+    pub(crate) fn set_budget(&self, budget: Budget) {
+        self.budget.0.store(budget.total, Ordering::Relaxed);
+        self.budget.1.store(budget.clients, Ordering::Relaxed);
+        self.links.set_budget(budget.total);
+    }
+
+    /// A shard's part of the pressure threshold, which is half of the share for client buffers.
+    pub(crate) fn pressure_part(&self) -> usize {
+        self.budget().clients / 2 / self.taken.len()
     }
 
     /// Publishes the memory use of a shard's store.

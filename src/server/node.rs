@@ -278,7 +278,7 @@ impl Node {
             };
             let shard = ShardId(index);
             let bytes_per_s = self.shared.config.sync_bytes_per_s;
-            let dots_named = self.shared.memory.budget.dots_named();
+            let dots_named = self.shared.memory.budget().dots_named();
             let sync = SyncConfig { dots_named, bytes_per_s, ..SyncConfig::default() };
             let hint_bytes = HintBytes(self.shared.config.hint_bytes_max);
             let seed = random()?;
@@ -377,6 +377,8 @@ pub impl Node {
         }
         let shared = share(config, options, name, &directory, &addresses, shards, clock);
         shared.rdb.writer.get_or_init(|| extras.rdb_writer);
+        shared.replace_secrets([shared.security.secrets(), extras.more_secrets.clone()].concat());
+        shared.publish_fingerprints();
         shared.stats.gauges.configure(extras.slow_log, extras.keyspace_events);
         if extras.cluster.mode == Some(Mode::PrimarySecondary) {
             shared.stats.gauges.set_replication(Some(Replication::default()));
@@ -420,9 +422,17 @@ pub impl Node {
     /// Replaces the accepted client tokens, if the node requires any. Connections whose token is
     /// gone must authenticate again.
     fn replace_tokens(&self, tokens: Tokens) {
-        if let Some(current) = &self.shared.security.tokens {
-            *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(tokens);
-        }
+        self.shared.replace_tokens(tokens);
+    }
+
+    /// Replaces the cluster secrets, if the node has any. Peers that have one of them stay linked.
+    fn replace_secrets(&self, secrets: Vec<Secret>) {
+        self.shared.replace_secrets(secrets);
+    }
+
+    /// Applies `memory_bytes` and `sync_bytes_per_s`, or neither if one is out of range.
+    fn set_limits(&self, config: &Config) -> Result<(), StartError> {
+        self.shared.set_limits(config)
     }
 
     /// Reads the TLS files again, for new connections. `None` if the node has no certificate.
@@ -518,7 +528,7 @@ pub fn memory_budget(config: &Config) -> usize {
     Budget::of(config).total
 }
 
-fn check(config: &Config) -> Result<(), StartError> {
+pub(crate) fn check(config: &Config) -> Result<(), StartError> {
     let bad = |text: String| Err(StartError::BadConfig { text });
     if config.shards.is_some_and(|shards| shards == 0 || shards > limits::SHARDS_MAX) {
         return bad(format!("shards must be 1 to {}", limits::SHARDS_MAX));
@@ -764,7 +774,7 @@ fn share(
         started_unix_ms,
         links: options.links,
         security: Security {
-            secret: options.secret,
+            secrets: RwLock::new(options.secret.into_iter().collect()),
             tokens: options.tokens.map(RwLock::new),
             tls: addresses.tls.clone(),
             exposure,
@@ -782,7 +792,7 @@ fn share(
         parts: (0..shards).map(|_| Mailbox::default()).collect(),
         loads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
         wal: WalQueue::default(),
-        index: IndexQueue::new(memory.budget),
+        index: IndexQueue::new(memory.budget()),
         memory,
         control: Mailbox::default(),
         rdb: RdbTransfers::default(),

@@ -40,7 +40,7 @@ pub(super) async fn watch(control: Rc<Control>) {
 }
 
 fn measure(shared: &Shared, disk: &StatVfs) -> Room {
-    let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget);
+    let (gauges, budget) = (&shared.stats.gauges, shared.memory.budget());
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize));
     let segment = budget.segment_bytes(shared.config.segment_bytes);
     let live = gauges.figure("storage_live_bytes");

@@ -91,8 +91,8 @@ pub(crate) struct Shared {
 /// How a node authenticates peers and clients.
 #[derive(Debug)]
 pub(crate) struct Security {
-    /// The cluster secret that authenticates peers; `None` disables peer authentication.
-    pub(crate) secret: Option<Secret>,
+    /// The cluster secrets, any of which authenticates a peer. A reload replaces them.
+    pub(crate) secrets: RwLock<Vec<Secret>>,
     /// The accepted client tokens; `None` disables client authentication. A reload replaces them.
     pub(crate) tokens: Option<RwLock<Arc<Tokens>>>,
     /// The node's certificate; `None` disables TLS.
@@ -141,6 +141,11 @@ impl Stats {
 }
 
 impl Security {
+    /// The cluster secrets that are valid now. Without any, peers are not authenticated.
+    pub(crate) fn secrets(&self) -> Vec<Secret> {
+        self.secrets.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// The client tokens that are valid now; `None` disables client authentication.
     pub(crate) fn tokens(&self) -> Option<Arc<Tokens>> {
         Some(Arc::clone(&self.tokens.as_ref()?.read().unwrap_or_else(PoisonError::into_inner)))

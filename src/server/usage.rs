@@ -116,7 +116,7 @@ fn measure(shared: &Shared, keys: Option<u64>) -> Usage {
         uptime_ms: shared.clock.now().unix_ms.saturating_sub(shared.started_unix_ms),
         keys,
         memory_bytes: (memory.stores() + memory.clients() + shared.index.memory_bytes()) as u64,
-        memory_budget_bytes: memory.budget.total as u64,
+        memory_budget_bytes: memory.budget().total as u64,
         disk_bytes: gauges.figure("storage_file_bytes"),
         appended_bytes: gauges.figure("storage_appended_bytes"),
         ..Usage::default()

@@ -385,7 +385,7 @@ class Access(Api):
 
     def test_wrong_tokens_lock_the_address_out_of_every_protocol(self):
         (node,) = self.cluster(1, "--tokens-file", self.folder / "tokens")
-        codes = [node.get("/v1/ring", token="wrong").json["code"] for _ in range(6)]
+        codes = [node.get("/v1/ring", token=f"wrong{guess}").json["code"] for guess in range(6)]
         self.assertEqual(codes, ["wrong_token"] * 5 + ["too_many_failures"])
         with redis.Redis(port=node.port, password=self.token, retry=None) as client:
             self.assertRaisesRegex(redis.RedisError, "too many failed", client.ping)

@@ -46,7 +46,11 @@ impl Removal {
             if !has_keys || !self.delete_keys {
                 return print_change(&self.client, &self.name, &result?);
             }
-            if round == ROUNDS_BEFORE_NOTE {
+            if round == 0 {
+                let text = format!("bucket remove --delete-keys {}", self.name);
+                // The deletes are ordinary ones. A node of an earlier release refuses this.
+                let _ = client.call(&Call::read("AUDIT").text("text", &text));
+            } else if round == ROUNDS_BEFORE_NOTE {
                 eprintln!("waiting up to a minute for expired keys to be purged");
             }
             self.delete_all().map_err(|failure| self.unfinished(&failure.to_string()))?;

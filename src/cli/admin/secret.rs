@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peerage_core::cluster::{SECRET_BYTES, Secret};
 use peerage_core::config::Config;
+use peerage_core::limits::CLUSTER_SECRETS_MAX;
 use peerage_server::logging;
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -27,8 +28,12 @@ const FILE_BYTES_MAX: u64 = 4 * 1024;
 Nodes authenticate to each other with a shared cluster secret; a node without it cannot connect.
 Copy the file to every node over a secure channel, and do not let other users read it.
 
+To rotate the secret, add a new one as a second line of the file on every node, and send each node
+SIGHUP. Then delete the old line on every node, and send SIGHUP again.
+
 Examples:
   peerage secret cluster.secret                     create a file that only its owner can read
+  peerage secret >>cluster.secret                   add a second secret, to begin a rotation
   peerage serve --cluster-secret-file cluster.secret
   export PEERAGE_CLUSTER_SECRET=$(peerage secret)   for a shell that starts all nodes")]
 pub(crate) struct SecretCommand {
@@ -49,15 +54,15 @@ impl SecretCommand {
     }
 }
 
-/// Loads the configured cluster secret, if any.
-pub(in crate::cli) fn load(config: &Config) -> Result<Option<Secret>, Failure> {
+/// Loads the configured cluster secrets: none, one, or two during a rotation.
+pub(in crate::cli) fn load(config: &Config) -> Result<Vec<Secret>, Failure> {
     let given = std::env::var(VARIABLE).ok().filter(|text| !text.is_empty());
     choose(given, config.cluster_secret_file.as_deref())
 }
 
-fn choose(given: Option<String>, file: Option<&Path>) -> Result<Option<Secret>, Failure> {
+fn choose(given: Option<String>, file: Option<&Path>) -> Result<Vec<Secret>, Failure> {
     let (text, place) = match (given, file) {
-        (None, None) => return Ok(None),
+        (None, None) => return Ok(Vec::new()),
         (Some(_), Some(file)) => {
             return Err(Failure::Usage(format!(
                 "both {VARIABLE} and the file {} set a cluster secret; use only one",
@@ -67,13 +72,20 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Option<Secret>, 
         (Some(text), None) => (text, String::from(VARIABLE)),
         (None, Some(path)) => (read_private(path)?, path.display().to_string()),
     };
-    Secret::parse(&text).map(Some).ok_or_else(|| {
-        Failure::Usage(format!(
-            "{place} does not contain a cluster secret ({} hexadecimal digits); create one with \
-             `peerage secret`",
+    let secrets: Option<Vec<Secret>> = text.split_whitespace().map(Secret::parse).collect();
+    let mut secrets = secrets.unwrap_or_default();
+    secrets.dedup();
+    match secrets.len() {
+        0 => Err(Failure::Usage(format!(
+            "{place} does not contain a cluster secret ({} hexadecimal digits) on each line; \
+             create one with `peerage secret`",
             2 * SECRET_BYTES
-        ))
-    })
+        ))),
+        1..=CLUSTER_SECRETS_MAX => Ok(secrets),
+        count => Err(Failure::Usage(format!(
+            "{place} contains {count} cluster secrets; keep only the one in use and the new one"
+        ))),
+    }
 }
 
 /// Writes a line to standard output.
@@ -131,10 +143,15 @@ mod tests {
         let command = SecretCommand { file: Some(path.clone()) };
         command.run().unwrap();
         assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        let read = choose(None, Some(&path)).unwrap().unwrap();
+        let read = choose(None, Some(&path)).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
-        assert_eq!(choose(Some(text.clone()), None).unwrap().unwrap(), read);
-        assert_eq!(choose(None, None).unwrap(), None);
+        assert_eq!(choose(Some(text.clone()), None).unwrap(), read);
+        let [a, b] = ["a", "b"].map(|digit| digit.repeat(64));
+        let count = |text: String| choose(Some(text), None).ok().map(|it| it.len());
+        assert_eq!([format!("{a}\r\n\n{b}"), format!("{a} {a}")].map(count), [Some(2), Some(1)]);
+        let wrong = [format!("{text}{a}\n{b}"), format!("{a}{b}"), format!("{a}\n0"), "\n".into()];
+        assert_eq!(wrong.map(count), [None; 4]);
+        assert!(choose(None, None).unwrap().is_empty());
         let both = choose(Some(text.clone()), Some(&path)).unwrap_err();
         assert!(both.to_string().contains("use only one"), "{both}");
         // An existing secret is never overwritten.

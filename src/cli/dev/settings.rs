@@ -18,7 +18,7 @@ use crate::cli::settings::{home, text_file};
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 /// The settings that give a node its identity, addresses and credentials. `dev` chooses those.
 const OWN: &str = "node_id data_dir host port cluster_port http_port seeds peers primary site zone \
-                   replace auto_join redirect cluster_secret_file tokens_file log_format";
+                   replace auto_join redirect cluster_secret_file tokens_file log_format log_level";
 const OWN_PREFIXES: [&str; 3] = ["advertise_", "bootstrap_", "tls_"];
 
 #[derive(Args, Debug)]

@@ -51,7 +51,8 @@ Examples:
 Precedence, highest first: flags, PEERAGE_* variables, the settings file, defaults.
 SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log is synced. A second
 signal stops the node immediately, which is as safe as a power loss.
-SIGHUP reloads the tokens file and the TLS certificates; changed certificates also load without it.
+SIGHUP reloads the cluster secret, the tokens and the TLS certificates, and from the settings file
+log_level, memory_bytes and sync_bytes_per_s. Changed certificates also load without it.
 Sizes and durations take units, such as 512MiB and 30s; `peerage config check` checks the settings.
 Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {
@@ -70,17 +71,19 @@ pub(crate) struct StopSignals {
 
 impl Serve {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let Loaded { config, extras, requested, log_format, .. } = self.settings.load()?;
-        let extras = Extras { page_bytes: self.collection_page_bytes.map(usize::from), ..extras };
-        server::tune_allocator(&config);
-        super::show_logs("info", log_format)?;
+        let mut loaded = self.settings.load()?;
+        server::tune_allocator(&loaded.config);
+        super::show_logs("info", loaded.logs.format())?;
+        logging::set_level(loaded.logs.level());
         super::warn_of_unknown_variables();
-        let options = credentials(&config)?;
+        let options = credentials(&mut loaded)?;
         let runtime = runtime()?;
         runtime.block_on(async {
             // Install the handlers first, so that a signal during log replay is not lost.
             let mut signals = StopSignals::new()?;
-            let mut reloader = Reloader::new(config.clone())?;
+            let mut reloader = Reloader::new(self.settings.clone(), &loaded)?;
+            let Loaded { config, mut extras, requested, .. } = loaded;
+            extras.page_bytes = self.collection_page_bytes.map(usize::from);
             let node = start(config.clone(), options, extras).await?;
             logging::status(&start_line(&node, &config));
             if let Some(url) = node.http_url() {
@@ -98,13 +101,13 @@ impl Serve {
     }
 }
 
-/// Reads the cluster secret and the client tokens.
-pub(super) fn credentials(config: &Config) -> Result<NodeOptions, Failure> {
-    Ok(NodeOptions {
-        secret: super::admin::secret::load(config)?,
-        tokens: super::admin::token::load(config)?.map(Arc::new),
-        ..NodeOptions::default()
-    })
+/// Reads the cluster secrets and the client tokens. A second secret goes into the extras.
+pub(super) fn credentials(loaded: &mut Loaded) -> Result<NodeOptions, Failure> {
+    let mut secrets = super::admin::secret::load(&loaded.config)?.into_iter();
+    let secret = secrets.next();
+    loaded.extras.more_secrets = secrets.collect();
+    let tokens = super::admin::token::load(&loaded.config)?.map(Arc::new);
+    Ok(NodeOptions { secret, tokens, ..NodeOptions::default() })
 }
 
 /// A single-threaded runtime for the main thread, which only waits for events.

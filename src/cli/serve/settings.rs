@@ -29,8 +29,11 @@
 //! that they name, and exits with 2 if `serve` would refuse them. Neither touches the data
 //! directory.
 //!
-//! `PEERAGE_CLUSTER_SECRET` can hold the secret itself, in place of a file. `PEERAGE_LOG` sets the
-//! log level, such as `debug`.
+//! `PEERAGE_CLUSTER_SECRET` can hold the secret itself, in place of a file. Without `log_level`,
+//! `PEERAGE_LOG` filters the log, as in `debug` or `info,peerage::server::peer=debug`.
+//!
+//! SIGHUP reloads `log_level`, `memory_bytes` and `sync_bytes_per_s` from the file, unless a flag
+//! or a variable sets them. The other settings need a restart.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -40,7 +43,6 @@ use peerage_core::cluster::split_zone;
 use peerage_core::config::{Config, Durability};
 use peerage_core::limits;
 use peerage_server::Extras;
-use peerage_server::logging::LogFormat;
 
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
@@ -137,7 +139,7 @@ pub(crate) struct Settings {
     /// TOML settings file; keys are these flag names with _ for -, and seeds is a list
     #[arg(long, value_name = "FILE", env = "PEERAGE_CONFIG", hide_env_values = true)]
     #[arg(value_parser = home::parser())]
-    config: Option<PathBuf>,
+    pub(super) config: Option<PathBuf>,
     /// Let requests with "debug":true inject faults; for tests only
     #[arg(long, env = "PEERAGE_ALLOW_FAULT_INJECTION", hide_env_values = true)]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
@@ -170,7 +172,7 @@ pub(crate) struct Loaded {
     pub(crate) extras: Extras,
     pub(crate) requested: Requested,
     pub(crate) modes: ModeSettings,
-    pub(crate) log_format: LogFormat,
+    pub(crate) logs: LogSettings,
 }
 
 /// Values of `--durability`.
@@ -187,7 +189,7 @@ pub(crate) enum DurabilityWord {
 impl Settings {
     /// Builds the node's configuration, reading the settings file if there is one.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        let Loaded { config: base, mut extras, requested, modes, log_format } = match &self.config {
+        let Loaded { config: base, mut extras, requested, modes, logs } = match &self.config {
             None => Loaded::default(),
             Some(path) => {
                 let text = text_file::read(path).map_err(|error| {
@@ -208,7 +210,7 @@ impl Settings {
         self.notifications.apply(&mut extras);
         extras.tls = self.tls.over(extras.tls);
         expand_paths(&mut config, &mut extras)?;
-        let log_format = self.logs.over(log_format);
+        let logs = self.logs.over(&logs);
         let requested = Requested {
             replicas: self.replicas.or(requested.replicas),
             partitions: self.partitions.or(requested.partitions),
@@ -219,11 +221,20 @@ impl Settings {
         let modes = self.modes.over(modes);
         modes.apply(&mut config, &mut extras, &requested)?;
         match config.seeds.iter().find(|seed| !is_address(seed)) {
-            None => Ok(Loaded { config, extras, requested, modes, log_format }),
+            None => Ok(Loaded { config, extras, requested, modes, logs }),
             Some(seed) => Err(Failure::Usage(format!(
                 "invalid seed {seed:?}; expected HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
             ))),
         }
+    }
+
+    /// The settings that SIGHUP reloads, each with whether a flag or a variable overrides the file.
+    pub(super) fn reloadable(&self) -> [(&'static str, bool); 3] {
+        [
+            ("log_level", self.logs.level().is_some()),
+            ("memory_bytes", self.memory_bytes.is_some()),
+            ("sync_bytes_per_s", self.sync_bytes_per_s.is_some()),
+        ]
     }
 
     /// Overrides `base` with the settings that were given.
@@ -313,7 +324,7 @@ pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     table.retain(|key, _| !others.iter().any(|keys| keys.contains(&key)));
     table.remove(SearchSettings::KEY);
     table.remove(NotificationSettings::KEY);
-    table.remove(log_settings::KEY);
+    table.retain(|key, _| !log_settings::KEYS.contains(&key));
     table.retain(|key, _| !SlowLogFlags::KEYS.contains(&key));
     let config = if table.len() == count { toml::from_str(text) } else { table.try_into() };
     Ok(Loaded {
@@ -321,7 +332,7 @@ pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
         extras,
         requested: toml::from_str(text).map_err(bad)?,
         modes: toml::from_str(text).map_err(bad)?,
-        log_format: toml::from_str::<LogSettings>(text).map_err(bad)?.over(LogFormat::default()),
+        logs: toml::from_str(text).map_err(bad)?,
     })
 }
 

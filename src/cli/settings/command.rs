@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::admin::secret::print;
 use crate::cli::failure::Failure;
+use crate::cli::serve::credentials;
 use crate::cli::serve::settings::{Loaded, Settings};
-use crate::cli::serve::{credentials, log_settings};
 
 /// Arguments of `config`.
 #[derive(Args, Debug)]
@@ -40,9 +40,10 @@ enum Action {
 impl ConfigCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (Action::Check(settings) | Action::Show(settings)) = &self.action;
-        let loaded = settings.load()?;
+        let mut loaded = settings.load()?;
         if matches!(self.action, Action::Check(_)) {
-            server::check_settings(&loaded.config, &credentials(&loaded.config)?, &loaded.extras)
+            let options = credentials(&mut loaded)?;
+            server::check_settings(&loaded.config, &options, &loaded.extras)
                 .map_err(|error| Failure::Usage(error.to_string()))?;
             print("# the settings are valid\n")?;
         }
@@ -51,7 +52,7 @@ impl ConfigCommand {
 }
 
 /// Every setting by its name in the file. `null` means that it is not set.
-fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
+pub(in crate::cli) fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
     let Loaded { config, extras, requested, modes, .. } = loaded;
     let not_text = |error| Failure::Usage(format!("a setting cannot be shown: {error}"));
     let text = |path: &std::path::Path| serde_json::to_value(path).map_err(not_text);
@@ -90,7 +91,8 @@ fn effective(loaded: &Loaded) -> Result<Map<String, Value>, Failure> {
         "tls_ca_file": extras.tls.ca_file.as_deref().map(text).transpose()?,
         "tls_mode": extras.tls.mode,
         "tls_client_mode": extras.tls.client_mode,
-        log_settings::KEY: loaded.log_format,
+        "log_format": loaded.logs.format(),
+        "log_level": loaded.logs.level(),
     });
     let parts = [serde_json::to_value(config).map_err(not_text)?, more];
     Ok(parts.iter().filter_map(Value::as_object).flat_map(Map::clone).collect())

@@ -46,6 +46,7 @@ use std::sync::Arc;
 pub use crate::shard::FeedBarrier;
 use bytes::BytesMut;
 pub use status::conditions::{Condition, Conditions};
+pub use status::credentials::Fingerprints;
 pub use status::gauges::{Gauges, GaugesExt, Process};
 pub use status::health::Readiness;
 pub use status::sites::{SiteReport, SiteTraffic};
@@ -58,7 +59,7 @@ use crate::redis::pubsub::{Change, Delivery};
 use crate::time::Mono;
 use call::Answer;
 pub use call::{Call, detach, reply_bytes};
-pub use diagnostics::SlowLogSettings;
+pub use diagnostics::{AuditEvent, SlowLogSettings};
 pub use discovery::{Advertisement, Discovery, SentinelNews, SentinelWatch};
 pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
@@ -92,6 +93,7 @@ pub struct Connection {
     /// The chances to split that it will pass up.
     split_backoff: u8,
     hold: hold::Hold,
+    audit_events: Vec<AuditEvent>,
 }
 
 #[derive(Debug)]
@@ -119,6 +121,7 @@ impl Connection {
             split: None,
             split_backoff: 0,
             hold: hold::Hold::default(),
+            audit_events: Vec::new(),
         }
     }
 
@@ -166,6 +169,12 @@ impl Connection {
         self.session.access.take_failures()
     }
 
+    /// The same as the digests of their tokens, if there are any.
+    #[inline]
+    pub fn take_wrong_tokens(&mut self) -> Option<Vec<[u8; 32]>> {
+        self.session.access.take_wrong_tokens()
+    }
+
     /// Sets the remaining authentication lockout in milliseconds, if any.
     pub fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.session.access.deny_for(denied_ms);
@@ -186,6 +195,9 @@ impl Connection {
             self.last = Some((call.command, now));
             self.session.note_call();
             self.sample(call, now);
+            if call.audit.is_some() {
+                self.begin_audit(call);
+            }
             if is_monitored {
                 self.show_to_monitors(call, now);
             }
@@ -345,7 +357,7 @@ impl Connection {
         }
         let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
-        let timeline = call.timeline;
+        let (timeline, mut audit) = (call.timeline, call.audit.take());
         let (mut replies, mut answer) = call.into_parts();
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
@@ -363,6 +375,9 @@ impl Connection {
             if decoder.redirect((resp, slot), &replies, (facts, self.session.audience.port), out) {
                 answer = Answer::Silence;
             }
+        }
+        if let (Some(event), call::Replies::Walked(walked)) = (&mut audit, &replies) {
+            event.keys = Some(walked.count);
         }
         replies.hide_expired(facts.now.unix_ms);
         let is_muted =
@@ -383,6 +398,9 @@ impl Connection {
             let answered = Answered::of(out.get(start..).unwrap_or_default());
             counters.count(command, answered, facts.now.mono.0.saturating_sub(decoded_at.0));
             self.log_if_slow(excerpt, (decoded_at, &timeline), facts);
+        }
+        if let Some(event) = audit {
+            self.end_audit(&event, out.get(start..).unwrap_or_default());
         }
         if let Some(is_muted) = is_muted {
             self.after_answer(is_muted, start, out);

@@ -95,7 +95,7 @@ impl Shell {
             // Neither other threads nor the paused requests themselves may starve this line.
             None if !is_within(self.line.granted.get(), now, SWEEP_MS) => !self.is_full(0),
             // The last quarter of the budget is for this request, and for replies.
-            None => !self.is_full(self.shared.memory.budget.clients / 4),
+            None => !self.is_full(self.shared.memory.budget().clients / 4),
         };
         let may_go = socket.client.borrow().only_awaits_input()
             && (is_allowed || self.may_overdraw(slot, socket));
@@ -115,8 +115,8 @@ impl Shell {
             return false;
         }
         if !self.line.overdraws.get()
-            && own > memory.budget.clients / OVERDRAFT_SHARE
-            && self.publish_client_memory() - own <= memory.budget.clients
+            && own > memory.budget().clients / OVERDRAFT_SHARE
+            && self.publish_client_memory() - own <= memory.budget().clients
             && !memory.is_overdrawn.swap(true, Ordering::Relaxed)
         {
             self.line.overdraws.set(true);

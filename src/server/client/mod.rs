@@ -210,11 +210,6 @@ impl Client {
         self.first_request.wrapping_add(waiting)
     }
 
-    /// The number of failed authentication attempts since the last call.
-    pub(crate) fn take_failures(&mut self) -> u32 {
-        self.codec.take_failures()
-    }
-
     /// Sets the remaining authentication lockout in milliseconds, if any.
     pub(crate) fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.codec.deny_for(denied_ms);

@@ -2,8 +2,11 @@
 //!
 //! An IPv6 host owns a whole /64, so its addresses count as one. Stale entries are dropped, so the
 //! table holds no more entries than there were failures within a minute.
+//!
+//! Only guesses count. A token that the node has refused before, or has revoked, tells its sender
+//! nothing new, so a forgotten client can repeat it without locking out its neighbours.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -19,6 +22,8 @@ pub(crate) struct Origin(pub(crate) IpAddr);
 
 /// The maximum number of origins tracked; beyond it the oldest is evicted.
 const ORIGINS_MAX: usize = 10_000;
+/// The maximum number of wrong tokens remembered; beyond it the oldest counts as a guess again.
+const WRONG_TOKENS_MAX: usize = 10_000;
 
 /// Failed authentication attempts by origin.
 #[derive(Debug, Default)]
@@ -26,6 +31,14 @@ pub(crate) struct Failures {
     by_origin: Mutex<BTreeMap<Origin, Failed>>,
     /// The size of `by_origin`, so that the lock is skipped when there are no failures.
     origins: AtomicUsize,
+    wrong_tokens: Mutex<WrongTokens>,
+}
+
+/// The digests of the tokens that are known to be wrong.
+#[derive(Debug, Default)]
+struct WrongTokens {
+    digests: BTreeSet<[u8; 32]>,
+    oldest_first: VecDeque<[u8; 32]>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,8 +79,29 @@ impl Failures {
             .then(|| AUTH_FAILURES_MS - passed_ms)
     }
 
-    /// Records `count` failed attempts from an origin.
-    pub(crate) fn add(&self, origin: Origin, count: u32, now: Mono) {
+    /// Records that an origin has sent the wrong tokens with these digests.
+    pub(crate) fn add_tokens(&self, origin: Origin, digests: &[[u8; 32]], now: Mono) {
+        let guesses: u32 = digests.iter().map(|digest| u32::from(self.remember(*digest))).sum();
+        if guesses > 0 {
+            self.add(origin, guesses, now);
+        }
+    }
+
+    /// Remembers a token as wrong, and returns whether that is new.
+    pub(crate) fn remember(&self, digest: [u8; 32]) -> bool {
+        let mut known = self.wrong_tokens.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = known.digests.insert(digest);
+        known.oldest_first.extend(is_new.then_some(digest));
+        if known.digests.len() > WRONG_TOKENS_MAX
+            && let Some(oldest) = known.oldest_first.pop_front()
+        {
+            known.digests.remove(&oldest);
+        }
+        is_new
+    }
+
+    /// Records `count` guesses from an origin.
+    fn add(&self, origin: Origin, count: u32, now: Mono) {
         let mut by_origin = self.by_origin.lock().unwrap_or_else(PoisonError::into_inner);
         by_origin.retain(|_, failed| now.ms_since(failed.since) < AUTH_FAILURES_MS);
         if by_origin.len() >= ORIGINS_MAX && !by_origin.contains_key(&origin) {
@@ -128,6 +162,20 @@ mod tests {
         assert_eq!(failures.denied_ms(bad, at(5_000 + AUTH_FAILURES_MS)), None);
         failures.add(bad, 1, at(5_000 + AUTH_FAILURES_MS));
         assert_eq!(failures.denied_ms(bad, at(6_000 + AUTH_FAILURES_MS)), None);
+    }
+
+    #[test]
+    fn a_wrong_token_counts_once_until_many_others_have_displaced_it() {
+        let (failures, host) = (Failures::default(), origin("10.0.0.1"));
+        let token = |number: usize| peerage_core::hash::digest(&number.to_le_bytes());
+        for _ in 0..10 {
+            failures.add_tokens(host, &[0, 1, 2, 3].map(token), at(0));
+        }
+        assert_eq!(failures.denied_ms(host, at(0)), None);
+        failures.add_tokens(host, &[token(4)], at(0));
+        assert_eq!(failures.denied_ms(host, at(0)), Some(AUTH_FAILURES_MS));
+        assert!((5..=WRONG_TOKENS_MAX).all(|number| failures.remember(token(number))));
+        assert_eq!([1, 0].map(|number| failures.remember(token(number))), [false, true]);
     }
 
     #[test]

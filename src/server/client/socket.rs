@@ -192,18 +192,18 @@ impl Shell {
     /// Whether client buffers are under memory pressure: above half of their budget. The other half
     /// is for replies in flight.
     pub(crate) fn is_under_pressure(&self) -> bool {
-        self.would_exceed(self.shared.memory.budget.clients / 2, 0)
+        self.would_exceed(self.shared.memory.budget().clients / 2, 0)
     }
 
     /// Whether `more` additional bytes would exceed the client budget.
     pub(super) fn is_full(&self, more: usize) -> bool {
-        self.would_exceed(self.shared.memory.budget.clients, more)
+        self.would_exceed(self.shared.memory.budget().clients, more)
     }
 
     /// Whether the clients of all threads would hold more than `most` bytes after adding `more`. A
     /// thread within its own share is exempt, and does not even read the other threads' counters.
     fn would_exceed(&self, most: usize, more: usize) -> bool {
-        self.kept.get() + more > self.kept_part && self.publish_client_memory() + more > most
+        self.kept.get() + more > self.kept_part.get() && self.publish_client_memory() + more > most
     }
 
     /// Publishes the memory held by this thread's clients, and returns the total of all threads.
@@ -326,12 +326,14 @@ impl Shell {
             if client.is_throttled() {
                 self.request_turn();
             }
-            if client.partial_bytes() > shared.memory.budget.clients {
-                client.refuse_oversized(shared.memory.budget.clients);
+            if client.partial_bytes() > shared.memory.budget().clients {
+                client.refuse_oversized(shared.memory.budget().clients);
             }
-            let failures = client.take_failures();
-            if failures > 0 {
-                shared.security.failures.add(socket.permit.origin, failures, now.mono);
+            if let Some(digests) = client.codec.take_wrong_tokens() {
+                shared.security.failures.add_tokens(socket.permit.origin, &digests, now.mono);
+            }
+            if let Some(events) = client.codec.take_audit_events() {
+                crate::audit::write(&events, &facts);
             }
             if !self.flush(socket, &mut client) {
                 return;

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use super::App;
 use super::connection::Remote;
 use super::problem::{Details, Problem};
+use crate::client::per_address::Origin;
 use crate::shared::{Shared, Stage};
 use crate::threads::control::ControlMail;
 use crate::threads::shard::Mail;
@@ -61,7 +62,6 @@ pub(super) struct Caller {
     pub(super) app: Arc<App>,
     pub(super) shared: Arc<Shared>,
     access: Access,
-    /// Its address, with the port 0.
     remote: Option<SocketAddr>,
 }
 
@@ -100,8 +100,8 @@ impl FromRequestParts<Arc<App>> for Caller {
             let origin = parts.extensions.get::<Remote>().expect("a request has its remote").origin;
             access.deny_for(security.failures.denied_ms(origin, now));
             let granted = access.authenticate(None, token.as_bytes());
-            if let failures @ 1.. = access.take_failures() {
-                security.failures.add(origin, failures, now);
+            if let Some(digests) = access.take_wrong_tokens() {
+                security.failures.add_tokens(origin, &digests, now);
             }
             granted?;
         }
@@ -112,7 +112,7 @@ impl FromRequestParts<Arc<App>> for Caller {
                 return Err(forbidden(&format!("use {route}")).into());
             }
         }
-        let remote = parts.extensions.get::<Remote>().map(|it| SocketAddr::new(it.origin.0, 0));
+        let remote = parts.extensions.get::<Remote>().map(|it| it.addr);
         Ok(Self { app: Arc::clone(app), shared, access, remote })
     }
 }
@@ -197,7 +197,8 @@ impl Caller {
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
         codec.set_counters(Arc::clone(&backend.counters));
-        codec.set_remote(self.remote);
+        // The samples count all connections of a host as one client.
+        codec.set_remote(self.remote.map(|it| SocketAddr::new(Origin::of(it.ip()).0, 0)));
         codec.use_view(&shared.view.borrow());
         Ok(codec)
     }
@@ -209,6 +210,7 @@ impl Caller {
     ) -> Result<Exchanged, Problem> {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut call = codec.decode(shared.clock.mono(), &mut command).expect("it is complete");
+        self.audit(codec);
         wire::Pipeline::fit_alone(&mut call, &shared.view.borrow());
         let mut exchanged = Exchanged::default();
         while let Some((slot, request)) = call.next_request() {
@@ -226,7 +228,17 @@ impl Caller {
         }
         let view = shared.view.borrow().clone();
         codec.encode(call, &shared.facts(shared.clock.now(), &view, 0), &mut exchanged.answer);
+        self.audit(codec);
         Ok(exchanged)
+    }
+
+    fn audit(&self, codec: &mut wire::Connection) {
+        let Some(mut events) = codec.take_audit_events() else { return };
+        for event in &mut events {
+            (event.protocol, event.addr) = ("http", self.remote);
+        }
+        let view = self.shared.view.borrow().clone();
+        crate::audit::write(&events, &self.shared.facts(self.shared.clock.now(), &view, 0));
     }
 }
 

@@ -39,6 +39,7 @@ const LINGER_READ_BYTES: usize = 16 * 1024;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Remote {
     pub(super) origin: Origin,
+    pub(super) addr: std::net::SocketAddr,
     pub(super) is_encrypted: bool,
 }
 
@@ -66,12 +67,12 @@ pub(super) async fn accept(app: &Arc<App>, listener: &TcpListener) {
         let Ok(stream) = stream.into_std() else { continue };
         if let Ok(stream) = notsent_lowat::bound(&stream).and_then(|()| TcpStream::from_std(stream))
         {
-            tokio::spawn(serve(admitted, router.clone(), stream));
+            tokio::spawn(serve(admitted, router.clone(), stream, addr));
         }
     }
 }
 
-async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
+async fn serve(admitted: Admitted, router: Router, stream: TcpStream, addr: std::net::SocketAddr) {
     let Admitted(app, permit) = &admitted;
     // A connection that is made during shutdown, such as a probe, gets one answer.
     let is_late = *app.stage.borrow() > Stage::Running;
@@ -80,7 +81,8 @@ async fn serve(admitted: Admitted, router: Router, stream: TcpStream) {
         () = app.stage_reached(Stage::Draining), if !is_late => return,
     };
     let Ok(Some(mut stream)) = opened else { return };
-    let remote = Remote { origin: permit.origin, is_encrypted: matches!(stream, Stream::Tls(_)) };
+    let remote =
+        Remote { origin: permit.origin, addr, is_encrypted: matches!(stream, Stream::Tls(_)) };
     if exchange(app, router, remote, &mut stream, is_late).await {
         tokio::select! {
             _ = timeout(LINGER_TIME, linger(&mut stream)) => {}

@@ -166,13 +166,13 @@ fn tls(out: &mut Exposition, shared: &Shared) {
 
 fn memory(out: &mut Exposition, shared: &Shared) {
     let memory = &shared.memory;
-    out.gauge("peerage_memory_budget_bytes", "The memory budget.", memory.budget.total);
+    out.gauge("peerage_memory_budget_bytes", "The memory budget.", memory.budget().total);
     let used = [
         ("store", memory.stores()),
         ("clients", memory.clients()),
         ("search", shared.index.memory_bytes()),
         // Keys cannot use what the clients leave, so the sum reaches the budget at the limit.
-        ("reserved", memory.budget.clients.saturating_sub(memory.clients())),
+        ("reserved", memory.budget().clients.saturating_sub(memory.clients())),
     ];
     out.family(Gauge, "peerage_memory_used_bytes", "Use of the memory budget.", by("use", used));
     let fill = Sample::thousandths(shared.health.fill_per_mille().cast_signed());

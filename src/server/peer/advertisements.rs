@@ -1,4 +1,4 @@
-//! Tells the other members what they need for this node's part in the discovery by Redis clients.
+//! Tells the other members about this node's credentials, and what Redis clients need to find it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,13 @@ use peerage_core::limits::SWEEP_MS;
 use peerage_core::wire::{Discovery, peer};
 use tokio::time::timeout;
 
+use super::rotation::{self, UnprovenLinks};
 use crate::shared::Shared;
 
 /// Sends the node's advertisement over each link that has not carried it, while the node runs.
 pub(crate) async fn announce(shared: Arc<Shared>) {
     let (mut views, mut sent) = (shared.view.subscribe(), BTreeMap::new());
+    let mut unproven = UnprovenLinks::default();
     loop {
         // A new view may have a new link.
         let _ = timeout(Duration::from_millis(SWEEP_MS), views.changed()).await;
@@ -28,9 +30,16 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
         });
         let own = discovery.own;
         drop(discovery);
+        unproven.review(&shared, &links);
         sent.retain(|id, told| *told == own && links.iter().any(|link| link.id == *id));
         for link in links.iter().filter(|link| link.protocol >= 5) {
-            if !sent.contains_key(&link.id) && link.push(peer::encode_advertisement(&own)) {
+            if sent.contains_key(&link.id) {
+                continue;
+            }
+            let mut told = own;
+            told.secret_proofs =
+                rotation::proofs(&shared.security.secrets(), shared.identity.node, link.node);
+            if link.push(peer::encode_advertisement(&told)) {
                 sent.insert(link.id, own);
             }
         }

@@ -3,13 +3,16 @@
 //! If a secret is configured, no node information is sent or read until each side has proven that
 //! it holds the secret. Every failure gets the same fixed error message. An unauthenticated
 //! connection holds at most a few kilobytes, and only until the handshake timeout.
+//!
+//! During a rotation a node has two secrets. It answers with whichever the dialler has proven, and
+//! dials with one after the other.
 
 use std::fmt;
 
 use bytes::BytesMut;
 use peerage_client::tls::common::Io;
 use peerage_core::cluster::{
-    AuthError, AuthMessage, Claim, Exchange, Nonce, Refusal, SECRET_BYTES,
+    AuthError, AuthMessage, Claim, Exchange, Nonce, Refusal, SECRET_BYTES, Secret,
 };
 use peerage_core::wire::peer::{self, Entry, Frame};
 use rand::TryRng;
@@ -30,6 +33,12 @@ pub(crate) struct AuthStream<'a> {
     pub(crate) received: &'a mut BytesMut,
 }
 
+/// An authenticated peer, and the secret that it has proven.
+pub(crate) struct Proven {
+    pub(crate) claim: Claim,
+    pub(crate) secret: Secret,
+}
+
 /// Why authentication failed.
 #[derive(Debug)]
 pub(crate) struct Closed {
@@ -44,21 +53,26 @@ impl fmt::Display for Closed {
     }
 }
 
-/// Authenticates an outgoing connection. Returns the peer's claim, or `None` if there is no secret.
-pub(crate) async fn prove_dialled(door: &mut AuthStream<'_>) -> Result<Option<Claim>, Closed> {
-    let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
+/// Authenticates an outgoing connection with one secret.
+pub(crate) async fn prove_dialled(
+    door: &mut AuthStream<'_>,
+    secret: Secret,
+) -> Result<Proven, Closed> {
     let nonce = nonce().map_err(Closed::disconnected)?;
-    let (exchange, first) = Exchange::dial(secret, door.control.claim(), nonce);
+    let (exchange, first) = Exchange::dial(secret.clone(), door.control.claim(), nonce);
     door.say(&first).await?;
-    door.prove(exchange).await.map(Some)
+    door.prove(vec![(exchange, secret)]).await
 }
 
-/// Authenticates an incoming connection. Returns the peer's claim, or `None` if there is no secret.
-pub(crate) async fn prove_answering(door: &mut AuthStream<'_>) -> Result<Option<Claim>, Closed> {
-    let Some(secret) = door.control.shared.security.secret.clone() else { return Ok(None) };
-    let nonce = nonce().map_err(Closed::disconnected)?;
-    let exchange = Exchange::answer(secret, door.control.claim(), nonce);
-    let proven = door.prove(exchange).await;
+/// Authenticates an incoming connection. Returns `None` if there is no secret.
+pub(crate) async fn prove_answering(door: &mut AuthStream<'_>) -> Result<Option<Proven>, Closed> {
+    let secrets = door.control.shared.security.secrets();
+    if secrets.is_empty() {
+        return Ok(None);
+    }
+    let (me, nonce) = (door.control.claim(), nonce().map_err(Closed::disconnected)?);
+    let answer = |secret: Secret| (Exchange::answer(secret.clone(), me, nonce), secret);
+    let proven = door.prove(secrets.into_iter().map(answer).collect()).await;
     if let Err(closed) = &proven
         && closed.refusal.is_some()
     {
@@ -86,15 +100,25 @@ pub(crate) fn no_secret() -> Refusal {
 }
 
 impl AuthStream<'_> {
-    async fn prove(&mut self, mut exchange: Exchange) -> Result<Claim, Closed> {
+    /// Runs one exchange for each secret. They say the same until the peer's first proof, which
+    /// ends all but one.
+    async fn prove(&mut self, mut exchanges: Vec<(Exchange, Secret)>) -> Result<Proven, Closed> {
         loop {
             let message = self.receive().await?;
-            let next = exchange.receive(message).map_err(Closed::not_proven)?;
+            let mut outcome = Err(AuthError::OutOfTurn);
+            exchanges.retain_mut(|(exchange, _)| {
+                let next = exchange.receive(message);
+                if outcome.is_err() {
+                    outcome = next;
+                }
+                next.is_ok()
+            });
+            let next = outcome.map_err(Closed::not_proven)?;
             if let Some(say) = &next.say {
                 self.say(say).await?;
             }
             if let Some(claim) = next.proven {
-                return Ok(claim);
+                return Ok(Proven { claim, secret: exchanges.swap_remove(0).1 });
             }
         }
     }
@@ -126,6 +150,11 @@ impl AuthStream<'_> {
 }
 
 impl Closed {
+    /// Whether another secret might be accepted.
+    pub(crate) fn is_wrong_secret(&self) -> bool {
+        self.refusal.as_ref().is_some_and(|refusal| refusal.code == CODE_NO_PROOF)
+    }
+
     /// The connection broke.
     fn disconnected(reason: String) -> Self {
         Self { reason, refusal: None }

@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{Hello, Input, Refusal, split_zone};
+use peerage_core::cluster::{Claim, Hello, Input, Refusal, Secret, split_zone};
 use peerage_core::wire::GaugesExt;
 use peerage_core::wire::peer::{self, Frame, FrameError, Greeting, Link as Lane};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::auth::AuthStream;
 use super::links::{self, Link, LinkSocket, PeerLinks};
@@ -49,6 +49,7 @@ struct PeerConnection {
     protocol: u8,
     lane: Lane,
     dialer: NodeId,
+    secret: Option<Secret>,
 }
 
 /// The outcome of registering a connection as a link.
@@ -87,21 +88,19 @@ pub(crate) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, St
 /// Runs the handshake on an incoming connection.
 pub(crate) async fn answer(control: Rc<Control>, stream: TcpStream) {
     let handshake = async {
-        let mut stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
-        listen(&control, &mut stream).await.map(|has_handshaken| (has_handshaken, stream))
+        let stream = transport::accept(control.shared.security.tls.as_deref(), stream).await?;
+        listen(&control, stream).await
     };
-    let has_handshaken = timeout(HANDSHAKE_TIMEOUT, handshake).await;
-    let ((hello, protocol, lane, received), stream) = match has_handshaken {
-        Ok(Ok(has_handshaken)) => has_handshaken,
+    let met = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(met)) => met,
         Ok(Err(reason)) => {
             log!(DEBUG, node = %control.shared.name, reason, "handshake with a peer failed");
             return;
         }
         Err(_) => return,
     };
-    let dialer = hello.node;
-    let is_control = lane == Lane::Control;
-    let met = PeerConnection { stream, received, hello: hello.clone(), protocol, lane, dialer };
+    let (hello, protocol, is_control) =
+        (met.hello.clone(), met.protocol, met.lane == Lane::Control);
     if let Registration::Registered(_) = register(&control, met)
         && is_control
     {
@@ -126,46 +125,53 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
     }
 }
 
-/// Connects and runs the handshake.
+/// Connects and runs the handshake, with each secret in turn until the peer accepts one.
 async fn connect_and_handshake(
     control: &Rc<Control>,
     addr: &str,
     lane: Lane,
 ) -> Result<PeerConnection, String> {
-    let mut stream = transport::dial(control.shared.security.tls.as_deref(), addr).await?;
-    let has_handshaken =
-        timeout(HANDSHAKE_TIMEOUT, handshake_as_dialer(control, &mut stream, addr, lane)).await;
-    let (hello, protocol, received) =
-        has_handshaken.unwrap_or_else(|_| Err(String::from("handshake timed out")))?;
-    Ok(PeerConnection {
-        stream,
-        received,
-        hello,
-        protocol,
-        lane,
-        dialer: control.shared.identity.node,
-    })
+    let timed_out = |_elapsed| String::from("handshake timed out");
+    let mut secrets = control.shared.security.secrets().into_iter();
+    loop {
+        let mut stream = transport::dial(control.shared.security.tls.as_deref(), addr).await?;
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let (mut received, mut proven) = (BytesMut::new(), None);
+        if let Some(secret) = secrets.next() {
+            let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
+            let proving = timeout_at(deadline, auth::prove_dialled(&mut door, secret));
+            match proving.await.map_err(timed_out)? {
+                Ok(peer) => proven = Some(peer),
+                Err(closed) if closed.is_wrong_secret() && !secrets.as_slice().is_empty() => {
+                    continue;
+                }
+                Err(closed) => {
+                    if let (Some(refusal), Lane::Control) = (closed.refusal.clone(), lane) {
+                        control.step(Input::Refused { dialed: Some(addr.to_owned()), refusal });
+                    }
+                    return Err(closed.to_string());
+                }
+            }
+        }
+        let (claim, secret) = proven.map(|it| (it.claim, it.secret)).unzip();
+        let greeting = handshake_as_dialer(control, &mut stream, received, claim, addr, lane);
+        let (hello, protocol, received) =
+            timeout_at(deadline, greeting).await.map_err(timed_out)??;
+        let dialer = control.shared.identity.node;
+        return Ok(PeerConnection { stream, received, hello, protocol, lane, dialer, secret });
+    }
 }
 
-/// The dialler's half of the handshake.
+/// The dialler's half of the handshake, after the authentication.
 async fn handshake_as_dialer(
     control: &Rc<Control>,
     stream: &mut Stream,
+    mut received: BytesMut,
+    claim: Option<Claim>,
     addr: &str,
     lane: Lane,
 ) -> Result<(Hello, u8, BytesMut), String> {
     let dialed = (lane == Lane::Control).then(|| addr.to_owned());
-    let mut received = BytesMut::new();
-    let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
-    let claim = match auth::prove_dialled(&mut door).await {
-        Ok(claim) => claim,
-        Err(closed) => {
-            if let (Some(refusal), Some(_)) = (&closed.refusal, &dialed) {
-                control.step(Input::Refused { dialed, refusal: refusal.clone() });
-            }
-            return Err(closed.to_string());
-        }
-    };
     if !control.may_send_hello() {
         return Err(String::from("this node is still starting"));
     }
@@ -201,13 +207,11 @@ async fn handshake_as_dialer(
 }
 
 /// The answerer's half of the handshake.
-async fn listen(
-    control: &Rc<Control>,
-    stream: &mut Stream,
-) -> Result<(Hello, u8, Lane, BytesMut), String> {
-    let mut received = BytesMut::new();
+async fn listen(control: &Rc<Control>, mut socket: Stream) -> Result<PeerConnection, String> {
+    let (stream, mut received) = (&mut socket, BytesMut::new());
     let mut door = AuthStream { control, stream: stream.io(), received: &mut received };
-    let claim = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
+    let proven = auth::prove_answering(&mut door).await.map_err(|closed| closed.to_string())?;
+    let (claim, secret) = proven.map(|it| (it.claim, it.secret)).unzip();
     let Frame::Hello(handshake) = receive(stream, &mut received).await? else {
         return Err(out_of_order());
     };
@@ -227,8 +231,11 @@ async fn listen(
         return Err(format!("the link to {} is cut", hello.name));
     }
     say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
-    match receive(stream, &mut received).await? {
-        Frame::HelloAck(_) => Ok((hello, protocol, lane, received)),
+    let (confirmation, dialer) = (receive(stream, &mut received).await?, hello.node);
+    match confirmation {
+        Frame::HelloAck(_) => {
+            Ok(PeerConnection { stream: socket, received, hello, protocol, lane, dialer, secret })
+        }
         Frame::Refusal(refusal) => {
             let reason = refusal.to_string();
             if lane == Lane::Control {
@@ -303,11 +310,11 @@ fn refusal_of(error: &FrameError) -> Option<Refusal> {
 
 /// Registers a connection as a link, unless a preferred one exists.
 fn register(control: &Rc<Control>, met: PeerConnection) -> Registration {
-    let PeerConnection { stream, received, hello, protocol, lane, dialer } = met;
+    let PeerConnection { stream, received, hello, protocol, lane, dialer, secret } = met;
     let own_location = locations::own(control, &stream);
     let Ok(stream) = stream.detach() else { return Registration::Stale };
     let mut link = Link::new(control.next_link(), &hello, lane, dialer, protocol);
-    link.own_location = own_location;
+    (link.own_location, link.secret) = (own_location, secret);
     let (site, _) = split_zone(&hello.zone);
     if site != split_zone(&control.hello().zone).0 {
         link.other_site = Some(control.shared.stats.gauges.site_traffic(site));

@@ -79,6 +79,8 @@ pub(crate) struct Link {
     pub(crate) conditions_sent: AtomicU8,
     pub(crate) conditions_received: AtomicU8,
     pub(crate) usage: PeerUsage,
+    /// The cluster secret that the peer proved in the handshake.
+    pub(crate) secret: Option<peerage_core::cluster::Secret>,
     /// The counters of the peer's site, if that is not this node's.
     pub(crate) other_site: Option<Arc<SiteTraffic>>,
     /// Where the peer can dial this node without DNS, and where the peer says that it listens.
@@ -293,6 +295,7 @@ impl Link {
             conditions_sent: AtomicU8::new(0),
             conditions_received: AtomicU8::new(0),
             usage: PeerUsage::default(),
+            secret: None,
             other_site: None,
             own_location: None,
             peer_location: OnceLock::new(),
@@ -322,7 +325,7 @@ impl Link {
         let Some(frames) = self.prepare(frames) else { return false };
         let mut queue = self.queue();
         queue.count_in(&shared.memory.links);
-        if !queue.has_room(now, shared.memory.budget.total) {
+        if !queue.has_room(now, shared.memory.budget().total) {
             return false;
         }
         let was_idle = queue.bytes() == 0;

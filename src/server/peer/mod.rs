@@ -10,6 +10,7 @@ pub(super) mod locations;
 pub(super) mod pending;
 pub(super) mod publications;
 pub(super) mod queue;
+mod rotation;
 pub(super) mod seeds;
 mod transport;
 

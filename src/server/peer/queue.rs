@@ -53,13 +53,20 @@ pub(super) struct Queue {
 #[derive(Debug)]
 pub(crate) struct LinkMemory {
     used: AtomicUsize,
-    allowance: usize,
+    budget_bytes: AtomicUsize,
 }
 
 impl LinkMemory {
     pub(crate) fn new(budget_bytes: usize) -> Self {
-        let allowance = LINK_QUEUE_BYTES_MAX.max(budget_bytes / ALLOWANCE_SHARE);
-        Self { used: AtomicUsize::new(0), allowance }
+        Self { used: AtomicUsize::new(0), budget_bytes: AtomicUsize::new(budget_bytes) }
+    }
+
+    pub(crate) fn set_budget(&self, budget_bytes: usize) {
+        self.budget_bytes.store(budget_bytes, Relaxed);
+    }
+
+    fn allowance(&self) -> usize {
+        LINK_QUEUE_BYTES_MAX.max(self.budget_bytes.load(Relaxed) / ALLOWANCE_SHARE)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -158,7 +165,7 @@ impl Queue {
     fn exceeds_share(&self, times: usize) -> bool {
         self.counted_bytes > 0
             && self.memory.as_ref().is_some_and(|memory| {
-                times * self.counted_bytes + memory.bytes() >= 2 * memory.allowance
+                times * self.counted_bytes + memory.bytes() >= 2 * memory.allowance()
             })
     }
 
@@ -219,7 +226,7 @@ mod tests {
             }
         }
         assert_eq!(memory.bytes(), slow.iter().map(Queue::bytes).sum::<usize>());
-        assert!((memory.allowance..2 * memory.allowance).contains(&memory.bytes()));
+        assert!((memory.allowance()..2 * memory.allowance()).contains(&memory.bytes()));
         healthy.count_in(&memory);
         healthy.push_data(late, vec![0; LINK_BACKPRESSURE_BYTES / 2].into());
         assert!(healthy.has_room(late, 0) && healthy.pushes_back(late));

@@ -159,8 +159,8 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
     wait_until(&node, "birth", is_ready);
     let mut known = LineClient::to(node.client_addr());
     assert_eq!(known.ask("AUTH right"), "+OK");
-    for _ in 0..5 {
-        let answer = LineClient::to(node.client_addr()).ask("AUTH wrong");
+    for guess in 0..5 {
+        let answer = LineClient::to(node.client_addr()).ask(&format!("AUTH wrong{guess}"));
         assert!(answer.starts_with("-WRONGPASS"), "{answer}");
     }
     let mut late = LineClient::to(node.client_addr());

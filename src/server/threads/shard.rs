@@ -24,7 +24,7 @@ use peerage_core::redis::pubsub::Publishing;
 use peerage_core::shard::{Direct, Divergence, HintsHeld, Input, Message, ShardId, Ticket};
 use peerage_core::store::{DiskDone, ReadId, ReadRequest, WalNotification};
 use peerage_core::time::{ClockCheck, ClockRange, Mono, Now};
-use peerage_core::turn::{Turn, Worker};
+use peerage_core::turn::{Turn, Worker, WorkerLimits};
 use peerage_core::wire::stats::RequestCounters;
 use peerage_core::wire::{self, Discovery, Facts, GaugesExt, SentinelWatch, Throttle};
 use tokio::sync::mpsc;
@@ -77,6 +77,8 @@ pub(crate) enum Mail {
     Sick(BTreeSet<NodeId>),
     /// The members whose disk or memory is full.
     Full(BTreeSet<NodeId>),
+    /// The settings were reloaded.
+    Limits(WorkerLimits),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
     Stop(mpsc::Sender<()>),
     /// A peer's partition digests.
@@ -119,7 +121,7 @@ pub(crate) struct Shell {
     /// The memory held by this thread's clients. `kept_part` is the thread's share of the pressure
     /// threshold, which is half of the node's client budget.
     pub(crate) kept: Rc<Cell<usize>>,
-    pub(crate) kept_part: usize,
+    pub(crate) kept_part: Cell<usize>,
     pub(crate) line: WaitQueue,
     pub(crate) throttle: RefCell<Throttle>,
     /// The permits of started requests that have no connection here, by slot and number.
@@ -173,7 +175,7 @@ pub(crate) fn run(shared: &Arc<Shared>, id: ShardId, worker: Worker) -> io::Resu
         sentinel: RefCell::default(),
         scratch: RefCell::new(vec![0; READ_BYTES].into()),
         kept: Rc::default(),
-        kept_part: shared.memory.budget.clients / 2 / shared.shards.len(),
+        kept_part: Cell::new(shared.memory.pressure_part()),
         line: WaitQueue::default(),
         throttle: RefCell::new(Throttle::new(shared.shards.len())),
         detached_permits: RefCell::default(),
@@ -398,6 +400,10 @@ impl Shell {
             Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
             Mail::Sick(nodes) => self.inbox.borrow_mut().push_back(Input::Sick(nodes)),
             Mail::Full(nodes) => worker.set_full_members(nodes),
+            Mail::Limits(limits) => {
+                worker.set_limits(limits);
+                self.kept_part.set(self.shared.memory.pressure_part());
+            }
             Mail::Stop(waiting) => {
                 worker.begin_stop();
                 self.stopping.replace(Some(waiting));

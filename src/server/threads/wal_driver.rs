@@ -259,7 +259,7 @@ fn publish_status(shared: &Shared, wal: &Wal) {
         status.damaged_regions,
         u64::from(status.full),
         status.records,
-        figure(shared.memory.budget.total),
+        figure(shared.memory.budget().total),
         figure(shared.memory.clients()),
         figure(shared.memory.stores()),
     ]);

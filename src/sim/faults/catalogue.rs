@@ -235,6 +235,12 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE],
     },
     Kind {
+        name: "reload",
+        area: Area::Operator,
+        does: "a running node gets another memory budget and repair rate, until it restarts",
+        fields: &[NODE, ("memory_mib", Shape::Number), ("sync_kib_per_s", Shape::Number)],
+    },
+    Kind {
         name: "set_replicas",
         area: Area::Operator,
         does: "a node is asked to change the replication factor, of its site if there are any",

@@ -11,6 +11,7 @@ mod operator;
 mod planned;
 mod planner;
 mod process;
+mod reload;
 mod ring;
 mod sickness;
 mod sites;
@@ -140,6 +141,10 @@ impl World {
             || format!("{fault:?}"),
         );
         self.env.trace.explain(|| payload::fault(&fault));
+        // A reload harms nothing, so the watches over earlier faults go on.
+        if let Fault::Node(place, NodeFault::Ring(step @ RingStep::Reload(..))) = fault {
+            return self.on_ring_step(place, step);
+        }
         if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
             self.end_clone();
         }

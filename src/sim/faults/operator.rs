@@ -95,6 +95,7 @@ impl Operator {
             RingStep::Join
             | RingStep::Stop
             | RingStep::FullMemory(_)
+            | RingStep::Reload(..)
             | RingStep::DiskStaysFull
             | RingStep::MemoryStaysFull
             | RingStep::LoseSite

@@ -23,7 +23,8 @@ impl Planned {
         if !self.may_wait() {
             env.recorded.push(Step { at_us, action: Action::Fault(self.fault.clone()) });
         }
-        if !self.has_preconditions() {
+        let is_reload = matches!(self.fault, Fault::Node(_, NodeFault::Ring(RingStep::Reload(..))));
+        if !self.has_preconditions() && !is_reload {
             env.fault_times_us.insert(at_us);
         }
         env.schedule(at_us, SimEvent::Planned(Box::new(self)));

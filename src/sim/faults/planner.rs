@@ -91,7 +91,7 @@ impl<'a> Planner<'a> {
     pub(crate) fn draw_faults(&mut self) -> Vec<Step> {
         let (options, span_us) = (self.options, self.options.duration_us);
         let mut steps = Vec::new();
-        let families: [(&str, u64, Draw<'a>); 22] = [
+        let families: [(&str, u64, Draw<'a>); 23] = [
             ("crash", options.crash_every_us, Self::draw_crash),
             ("power", options.power_every_us, Self::draw_power_loss),
             ("partition", options.partition_every_us, Self::draw_partition),
@@ -113,6 +113,7 @@ impl<'a> Planner<'a> {
             ("site cut", options.log.extras.site_cut_every_us, Self::draw_site_cut),
             ("site change", options.log.extras.site_change_every_us, Self::draw_site_change),
             ("upgrade", options.log.extras.upgrade_every_us, Self::draw_upgrade),
+            ("reload", options.log.extras.reload_every_us, Self::draw_reload),
             ("client", options.client_every_us, Self::draw_client_fault),
         ];
         for (name, every_us, draw) in families.into_iter().filter(|family| family.1 > 0) {

@@ -59,6 +59,8 @@ pub enum RingStep {
     DiskStaysFull,
     /// The node's memory is full until then, or until it restarts during the workload.
     MemoryStaysFull,
+    /// The running node gets this memory budget in MiB, and this repair rate in KiB a second.
+    Reload(u64, u64),
 }
 
 impl RingStep {
@@ -72,6 +74,9 @@ impl RingStep {
             Self::ForceRemove => ("force_remove", Vec::new()),
             Self::Stop => ("stop", Vec::new()),
             Self::FullMemory(span_us) => ("memory_full", vec![Part::Time(span_us)]),
+            Self::Reload(memory, rate) => {
+                ("reload", vec![Part::Number(memory), Part::Number(rate)])
+            }
             Self::LoseSite => ("lose_site", Vec::new()),
             Self::RemoveSite => ("remove_site", Vec::new()),
             Self::Upgrade => ("upgrade", Vec::new()),
@@ -90,6 +95,7 @@ impl RingStep {
             ("force_remove", []) => Self::ForceRemove,
             ("stop", []) => Self::Stop,
             ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
+            ("reload", [Part::Number(memory), Part::Number(rate)]) => Self::Reload(*memory, *rate),
             ("lose_site", []) => Self::LoseSite,
             ("remove_site", []) => Self::RemoveSite,
             ("upgrade", []) => Self::Upgrade,
@@ -111,6 +117,9 @@ impl RingStep {
             Self::FullMemory(0) => String::from("has free memory again"),
             Self::FullMemory(_) | Self::MemoryStaysFull => String::from("runs out of memory"),
             Self::DiskStaysFull => String::from("runs out of disk space"),
+            Self::Reload(memory, rate) => {
+                format!("gets {memory} MiB of memory, and repairs at {rate} KiB/s")
+            }
             Self::LoseSite => String::from("is destroyed with its whole site"),
             Self::RemoveSite => String::from("is to be removed with its whole site"),
             Self::Upgrade => String::from("is asked to upgrade the cluster"),
@@ -124,13 +133,18 @@ impl World {
         if self.awaits_upgrade(step) {
             return false;
         }
-        self.operator.has_commands |=
-            !matches!(step, RingStep::Upgrade | RingStep::Stop | RingStep::FullMemory(_));
+        self.operator.has_commands |= !matches!(
+            step,
+            RingStep::Upgrade | RingStep::Stop | RingStep::FullMemory(_) | RingStep::Reload(..)
+        );
         match step {
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::DiskStaysFull => self.keep_full(place, Resource::Disk),
             RingStep::MemoryStaysFull => self.keep_full(place, Resource::Memory),
+            RingStep::Reload(memory, rate) => {
+                self.with(place, |process, _, out| process.reload(memory, rate, out));
+            }
             RingStep::Join => self.join(place),
             RingStep::Upgrade => return self.upgrade(place),
             RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),

@@ -84,6 +84,8 @@ pub struct Extras {
     pub(crate) site_change_every_us: u64,
     /// The same for requests to upgrade the cluster.
     pub(crate) upgrade_every_us: u64,
+    /// The same for changes of a node's memory budget and repair rate.
+    pub(crate) reload_every_us: u64,
     /// The feature level at which the cluster begins; 0 means the newest.
     pub(crate) old_level: u8,
 }

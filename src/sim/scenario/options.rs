@@ -213,6 +213,7 @@ impl Options {
     pub(crate) fn without_draws(mut self) -> Self {
         let extras = &mut self.log.extras;
         (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
+        extras.reload_every_us = 0;
         extras.full_join = false;
         extras.ring_failure = false;
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);

@@ -52,6 +52,8 @@ const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
 const OVERLOAD_STREAM: u64 = 0x6f76_6572_6c6f_6164;
 /// The same for transactions across partitions.
 const SPANNING_STREAM: u64 = 0x7370_616e_6e69_6e67;
+/// The same for reloaded settings.
+const RELOAD_STREAM: u64 = 0x7265_6c6f_6164_2121;
 /// A seed that draws at most this rate is meant to have a log that grows slowly.
 const SLOW_OPS_PER_S: u64 = 15;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -116,6 +118,7 @@ pub impl Scenario {
         options.draw_growth();
         options.draw_overload();
         options.draw_spanning();
+        options.draw_reloads();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -176,6 +179,14 @@ impl Options {
         let has_level = self.old_level().is_none_or(|level| level > 1 && upgrades);
         if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
             self.log.extras.spanning = 3;
+        }
+    }
+
+    /// A fifth of the seeds reload settings, unless they depend on a slow repair rate.
+    fn draw_reloads(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ RELOAD_STREAM);
+        if rng.random_ratio(1, 5) && self.log.extras.sync_bytes_per_s == 0 {
+            self.log.extras.reload_every_us = rng.random_range(1_000_000..=5_000_000);
         }
     }
 
@@ -316,6 +327,7 @@ mod tests {
         let seeds: Vec<Options> = (1..300).map(|seed| Scenario::random(seed).options).collect();
         assert!(seeds.iter().any(|it| it.log.conditional > 0));
         assert!(seeds.iter().any(|it| it.log.extras.mergers > 0));
+        assert!(seeds.iter().filter(|it| it.log.extras.reload_every_us > 0).count() >= 20);
         assert!(seeds.iter().filter(|it| it.log.extras.full_join).count() >= 10);
         let with_sites: Vec<&Options> = seeds.iter().filter(|it| !it.sites().is_empty()).collect();
         assert!((40..80).contains(&with_sites.len()), "{}", with_sites.len());

@@ -3,6 +3,7 @@
 //! Anything that a thread, socket or file would do becomes an [`Effect`], which the world performs
 //! at a time of its choice. Every hop goes through the production codecs.
 
+mod limits;
 mod parts;
 mod subscriptions;
 

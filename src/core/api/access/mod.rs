@@ -104,8 +104,8 @@ pub struct Access {
     /// `None` if authentication is disabled.
     tokens: Option<Arc<Tokens>>,
     granted: Option<Arc<User>>,
-    /// Failed attempts since the shell last collected the count.
-    failures: u32,
+    /// The digests of the tokens that have failed since the shell last collected them.
+    wrong_tokens: Vec<[u8; 32]>,
     /// Remaining lockout of the client's address, if any.
     denied_ms: Option<u64>,
 }
@@ -266,7 +266,7 @@ impl Access {
     pub fn authenticate(&mut self, user: Option<&[u8]>, token: &[u8]) -> Result<Role, Denial> {
         let tokens = self.tokens.as_ref().ok_or(Denial::NoTokens)?;
         // The shell counts failures per address, but only between turns, so count them here too.
-        let many = (self.failures >= AUTH_FAILURES_MAX).then_some(AUTH_FAILURES_MS);
+        let many = (self.failures() >= AUTH_FAILURES_MAX).then_some(AUTH_FAILURES_MS);
         if let Some(retry_after_ms) = self.denied_ms.or(many) {
             return Err(Denial::TooManyFailures { retry_after_ms });
         }
@@ -275,7 +275,7 @@ impl Access {
         };
         self.granted = tokens.find(token).filter(is_user).cloned();
         let Some(grant) = self.grant() else {
-            self.failures = self.failures.saturating_add(1);
+            self.wrong_tokens.push(digest(token));
             return Err(Denial::WrongToken);
         };
         Ok(grant.role)
@@ -298,7 +298,13 @@ impl Access {
 
     /// Returns and resets the number of failed attempts.
     pub fn take_failures(&mut self) -> u32 {
-        std::mem::take(&mut self.failures)
+        let count = self.failures();
+        self.wrong_tokens.clear();
+        count
+    }
+
+    fn failures(&self) -> u32 {
+        u32::try_from(self.wrong_tokens.len()).unwrap_or(u32::MAX)
     }
 
     /// Locks out authentication for this many milliseconds; `None` lifts the lockout.
@@ -321,7 +327,13 @@ pub impl Access {
         self.tokens = Some(tokens);
     }
 
-    /// The scope of that token, if it is limited.
+    /// Like [`Access::take_failures`], but returns the digests of the tokens, if there are any.
+    #[inline]
+    fn take_wrong_tokens(&mut self) -> Option<Vec<[u8; 32]>> {
+        (!self.wrong_tokens.is_empty()).then(|| std::mem::take(&mut self.wrong_tokens))
+    }
+
+    /// The scope of the client's token, if it is limited.
     #[inline]
     fn scope(&self) -> Option<&Arc<AccessScope>> {
         self.granted.as_ref()?.scope.as_ref()

@@ -285,11 +285,16 @@ impl Shard {
         mem::take(&mut self.shared.non_replica_requests)
     }
 
-    /// Lowers the shard's limits to fit a budget. Call it before the first step.
+    pub(crate) fn set_repair_rate(&mut self, bytes_per_s: u64) {
+        self.shared.repairs.rate_limit.set_rate(bytes_per_s);
+    }
+
+    /// Sets the shard's limits to fit a budget.
     pub(crate) fn fit_memory(&mut self, budget: MemoryBudget) {
         self.shared.memory = budget;
-
-        self.shared.requests.limit(budget.requests(1), budget.forwarded_requests());
+        let shards = usize::from(self.shared.partitions.shards());
+        let forwarded = budget.forwarded_requests().min(FORWARDED_DEDUP_MAX / shards);
+        self.shared.requests.limit(budget.requests(shards), forwarded);
         self.features.redis.limit_scripts(budget.script_bytes());
     }
 

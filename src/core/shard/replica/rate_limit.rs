@@ -24,6 +24,11 @@ impl RateLimit {
         Self { bytes_per_s: bytes_per_s.max(1), paid: Mono(0), pushes_paid: Mono(0) }
     }
 
+    /// Changes the rate. What has been sent is still paid for at the old one.
+    pub(crate) fn set_rate(&mut self, bytes_per_s: u64) {
+        self.bytes_per_s = bytes_per_s.max(1);
+    }
+
     /// When the next send is allowed; `None` means now.
     pub(crate) fn wait(&self, now: Mono) -> Option<Mono> {
         (self.paid.0 > now.0 + SLACK_US).then_some(self.paid)
@@ -57,6 +62,15 @@ impl RateLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_rate_applies_to_what_is_sent_afterwards() {
+        let mut limit = RateLimit::new(1_000);
+        limit.spend(Mono(0), 1_000);
+        limit.set_rate(4_000);
+        limit.spend(Mono(0), 1_000);
+        assert_eq!(limit.wait(Mono(0)), Some(Mono(1_250_000)));
+    }
 
     #[test]
     fn sending_stays_within_the_rate_limit() {

@@ -173,7 +173,7 @@ impl RequestTable {
         }
     }
 
-    /// Lowers the limits that [`RequestTable::new`] has set.
+    /// Replaces the limits that [`RequestTable::new`] has set.
     pub(crate) fn limit(&mut self, max: usize, forwarded: usize) {
         let limits = [
             (&mut self.given, max),
@@ -181,7 +181,7 @@ impl RequestTable {
             (&mut self.forwarded, forwarded),
         ];
         for (queue, max) in limits {
-            queue.max = queue.max.min(max).max(1);
+            queue.max = max.max(1);
         }
     }
 

@@ -18,7 +18,7 @@ use std::vec;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::diagnostics::{Excerpt, Timeline};
+use super::diagnostics::{AuditEvent, Excerpt, Timeline};
 use super::stats::CommandId;
 use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
@@ -75,6 +75,8 @@ pub struct Call {
     level: pages::Level,
     /// What the slow log would show of it.
     pub(super) excerpt: Excerpt,
+    /// Its line in the audit trail, if it gets one.
+    pub(super) audit: Option<Box<AuditEvent>>,
     /// The SETs that it stands for, if they were applied directly.
     pub(super) sets: Option<Box<resp::Sets>>,
 }
@@ -192,6 +194,7 @@ impl Call {
             consistency: (None, BucketId::default()),
             level: pages::Level::default(),
             excerpt: Excerpt::None,
+            audit: None,
             sets: None,
         }
     }

@@ -1,6 +1,7 @@
 //! What a node records about its clients' commands, so that an operator can find trouble: the slow
-//! log, and the samples behind `peerage top`. All protocols pass through the two hooks here.
+//! log, the audit trail, and the samples behind `peerage top`. All protocols pass through here.
 
+mod audit;
 mod excerpt;
 pub(super) mod monitor;
 mod sampler;
@@ -15,6 +16,7 @@ use super::{Call, Codec, Connection, Facts};
 use crate::api::Op;
 use crate::hash::{BucketId, Key};
 use crate::time::Mono;
+pub use audit::AuditEvent;
 pub(super) use excerpt::Excerpt;
 use sampler::Sampler;
 pub(super) use sampler::span_ms;

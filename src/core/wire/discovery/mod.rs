@@ -18,10 +18,11 @@ use std::sync::{MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::Gauges;
+use super::{Fingerprints, Gauges};
 use crate::api::Port;
 use crate::causality::NodeId;
 use crate::cluster::View;
+use crate::limits::CLUSTER_SECRETS_MAX;
 pub use events::{SentinelNews, SentinelWatch};
 
 /// What a node knows beyond its view.
@@ -41,6 +42,9 @@ pub struct Advertisement {
     pub(super) was_asked: bool,
     /// The node that it takes for the leader of database 0, if that is a single partition.
     pub leader: Option<NodeId>,
+    pub fingerprints: Fingerprints,
+    /// For each of its cluster secrets, a proof that is valid only for the receiver.
+    pub secret_proofs: [Option<[u8; 32]>; CLUSTER_SECRETS_MAX],
 }
 
 impl Discovery {

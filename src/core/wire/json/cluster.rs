@@ -17,7 +17,7 @@ use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::ordering::CollectMap;
 use crate::wire::status::health::ailments;
 use crate::wire::status::outages::{fragile_sites, outages};
-use crate::wire::status::replication;
+use crate::wire::status::{credentials, replication};
 use crate::wire::{Condition, Facts, GaugesExt, Readiness, SiteReport};
 
 /// INFO: this node in one flat object.
@@ -141,7 +141,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let layout = view.layout.as_deref();
     let owned = layout.map(|layout| layout.owned_by(view.me));
     let mut notes = storage_notes(facts);
-    notes.extend(hint_note(facts));
+    notes.extend(hint_note(facts).into_iter().chain(credentials::notes(facts)));
     notes.extend(layout.into_iter().flat_map(conversion_notes));
     notes.extend(facts.gauges.index.notes());
     let search: Map<String, Value> =
@@ -286,12 +286,15 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
         "reachable": true,
         "health": Health::Alive.name(),
         "conditions": conditions(&view.me),
+        "tokens_differ": false,
+        "secrets_differ": false,
         "since_ms": facts.started_unix_ms,
         "clock_offset_ms": 0,
         "partitions": owned(view.me),
         "me": true,
     });
     let others = view.members.iter().map(|(id, member)| {
+        let (tokens_differ, secrets_differ) = credentials::differences(facts, *id).unzip();
         json!({
             "name": member.name,
             "id": id.to_string(),
@@ -300,6 +303,8 @@ fn members(facts: &Facts<'_>, clocks: &ClockReport) -> Vec<Value> {
             "reachable": member.reachable,
             "health": member.health.name(),
             "conditions": conditions(id),
+            "tokens_differ": tokens_differ,
+            "secrets_differ": secrets_differ,
             "since_ms": member.since_unix_ms,
             "clock_offset_ms": clocks.offsets.get(id),
             "partitions": owned(*id),

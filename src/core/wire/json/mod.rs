@@ -17,6 +17,7 @@ use bytes::{Buf, BytesMut};
 
 pub use control::{ControlAnswer, ControlCall, ControlRequest};
 pub(super) use reply::{Answer, encode, put_refusal};
+pub(super) use top::bucket_names;
 
 use super::call::{self, Call};
 use crate::api::{Fault, Session};

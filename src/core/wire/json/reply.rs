@@ -110,6 +110,7 @@ pub(super) enum Body {
     /// The connection's consistency level, if it has chosen one, and the bucket.
     Consistency(Option<Consistency>, BucketId),
     Granted(Role),
+    Audited,
     Ping,
     Info,
     BriefInfo,
@@ -216,6 +217,7 @@ impl Writer<'_> {
     fn immediate(&mut self, body: Body, facts: &Facts<'_>) {
         match body {
             Body::Refusal(fault) => self.fault(&fault),
+            Body::Audited => self.raw(r#"{"ok":true}"#),
             Body::Ping => {
                 self.raw(r#"{"ok":true,"pong":true,"role":""#);
                 self.raw(replication::role(facts));

@@ -34,7 +34,7 @@ use crate::limits::{
 use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Duplicates};
-use crate::wire::diagnostics::Excerpt;
+use crate::wire::diagnostics::{AuditEvent, Excerpt};
 use crate::wire::stats::CommandId;
 
 /// Commands planned for a later version, each with a workaround.
@@ -147,12 +147,21 @@ pub(super) fn parse(
     }
     call.waives_order = fields.raw(Field::Unordered) == Some("true");
     call.command = CommandId::of_json(&name);
+    if is_audited(&name) {
+        call.audit = AuditEvent::of_json(&name, line);
+    }
     call.excerpt = if call.is_blocking() {
         Excerpt::Blocking
     } else {
         Excerpt::of_keys(call.command.name(), &call)
     };
     call
+}
+
+/// Whether a command, in any case, goes into the audit trail.
+fn is_audited(name: &str) -> bool {
+    let is_named = |known: &&str| known.eq_ignore_ascii_case(name);
+    is_named(&"AUDIT") || CHANGES.iter().any(is_named) || control::COMMANDS.iter().any(is_named)
 }
 
 /// The role that a command other than a search needs.
@@ -258,6 +267,8 @@ impl<'a> Parser<'a> {
             "CONFLICTS" => self.conflicts(),
             "OUTCOME" => self.outcome(),
             "CONSISTENCY" => self.consistency(),
+            "AUDIT" if self.fields.text(Field::Text)?.is_none() => Err(bad("Missing text".into())),
+            "AUDIT" => Ok(self.immediate(Body::Audited)),
             "PING" => Ok(self.immediate(Body::Ping)),
             "INFO" if self.session.access.scope().is_some() => Ok(self.immediate(Body::BriefInfo)),
             "INFO" => Ok(self.immediate(Body::Info)),

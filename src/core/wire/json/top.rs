@@ -80,7 +80,7 @@ fn with_key(mut object: Value, key: &[u8]) -> Value {
     object
 }
 
-fn bucket_names(facts: &Facts<'_>) -> BTreeMap<BucketId, String> {
+pub(in crate::wire) fn bucket_names(facts: &Facts<'_>) -> BTreeMap<BucketId, String> {
     let numbered = databases().iter().enumerate().map(|(number, id)| (*id, format!("db{number}")));
     let named = facts.view.layout.iter().flat_map(|layout| layout.buckets.by_name().into_keys());
     // Database 0 is among the named buckets, so it ends up as `default`.

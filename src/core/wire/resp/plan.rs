@@ -16,7 +16,7 @@ use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::{self, Call};
 use crate::wire::check;
-use crate::wire::diagnostics::{Excerpt, monitor};
+use crate::wire::diagnostics::{AuditEvent, Excerpt, monitor};
 use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -111,6 +111,9 @@ impl Planner {
             },
         };
         call.command = CommandId::of_resp(self.last);
+        if let Some(event) = AuditEvent::of_resp(self.last, arguments) {
+            call.audit = Some(event);
+        }
         call.consistency = (session.consistency(), session.bucket);
         call.slot = redirect::first_slot(call.requests(), arguments.bucket);
         if self.is_monitored {

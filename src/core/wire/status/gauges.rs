@@ -238,9 +238,9 @@ pub impl Gauges {
     }
 
     /// Sets the memory gauges that change without a write.
-    fn set_memory(&self, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
+    fn set_memory(&self, budget: u64, client_bytes: u64, store_bytes: u64, fill_percent: u64) {
         let used = self.figures.iter().rev().skip(OF_REPLICAS);
-        for (gauge, figure) in used.zip([store_bytes, client_bytes]) {
+        for (gauge, figure) in used.zip([store_bytes, client_bytes, budget]) {
             gauge.store(figure, Ordering::Relaxed);
         }
         self.raise_memory_peak(client_bytes + store_bytes);

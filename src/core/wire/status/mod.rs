@@ -1,6 +1,7 @@
 //! What a node reports about itself and its cluster, in every protocol.
 
 pub(super) mod conditions;
+pub(super) mod credentials;
 mod failures;
 pub(super) mod fsyncs;
 pub(super) mod gauges;

@@ -264,6 +264,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     }),
     // Mean time between faults: a node is asked to upgrade a cluster of an old feature level.
     setting("random", "upgrade_every", EVERY, |o| Slot::Time(&mut o.log.extras.upgrade_every_us)),
+    // Mean time between faults: a running node gets another memory budget and repair rate.
+    setting("random", "reload_every", EVERY, |o| Slot::Time(&mut o.log.extras.reload_every_us)),
     // Mean time between faults: a node stops gracefully and restarts.
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
     // Mean time between faults: for 10 to 14 s one node has a full disk, a stuck disk or full

@@ -129,7 +129,8 @@ fn client_name(arguments: Arguments<'_>, index: usize) -> Result<Bytes, Refusal>
 
 /// The refusal of a command that would change a setting.
 pub(in crate::wire::resp) fn fixed_at_startup(what: &str) -> Refusal {
-    let why = "settings come from flags, environment variables and a file, and are read at startup";
+    let why = "settings come from flags, environment variables and a file; SIGHUP reloads \
+               log_level, memory_bytes and sync_bytes_per_s from the file";
     not_supported(what, why).into()
 }
 
