@@ -1,7 +1,10 @@
 """`sim init` against real nodes, and the page of a rehearsal in headless Chromium."""
 
 import json
+import signal
+import subprocess
 import tomllib
+from contextlib import contextmanager
 
 from harness import PEERAGE, cli, wait_for
 from harness.case import Case
@@ -65,6 +68,82 @@ class Init(Case):
         self.assertEqual(zones, [{"name": "a", "nodes": ["n1"]}, {"name": "b", "nodes": ["n2"]}])
 
 
+class Record(Case):
+    @contextmanager
+    def recording(self, node, file, *flags):
+        command = [PEERAGE, "sim", "init", file, "--addr", node.addr, "--record", "2m", *flags]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as recorder:
+            try:
+                self.assertIn("Ctrl-C", recorder.stderr.readline())
+                yield
+            finally:
+                recorder.send_signal(signal.SIGINT)
+            said = recorder.stderr.read()
+        self.assertEqual(recorder.returncode, 0, said)
+
+    def replay(self, *words):
+        return json.loads(cli("sim", "run", *words, "-o", "json"))["clients"]
+
+    def test_a_replay_gets_the_replies_of_the_real_nodes_without_their_values(self):
+        nodes, file = self.cluster(2), self.folder / "real.toml"
+        nodes[1].cli("bucket", "create", "carts")
+        one, other = (self.enterContext(node.connect(level="all")) for node in nodes)
+        other.call("KV.BUCKET", "carts")
+        members = [f"private{it:05}" for it in range(600)]
+        other.call("HSET", "cart", *members)
+        other.call("EXPIRE", "cart", 900)
+        one.call("MSET", b'odd "\xff', "private", "count", 41)
+        one.call("RPUSH", "list", *members)
+        one.call("SADD", "set", *members)
+        one.call("ZADD", "zset", 1, "private", 2, "PRIVATE")
+        one.call("PFADD", "sketch", "private")
+        one.call("XADD", "stream", "*", "f", "private")
+        one.call("XGROUP", "CREATE", "stream", "workers", "$")
+        calls = [(other, ["HLEN", "cart"]), (other, ["EXPIRE", "cart", 900, "XX"])]
+        calls += [(one, ["STRLEN", b'odd "\xff']), (one, ["SETNX", "lock", "private"])]
+        calls += [(one, ["MEMORY", "USAGE", key]) for key in ("list", "set", "zset")]
+        calls += [(one, ["PFADD", "sketch", *members]), (one, ["EXISTS", "nothing"])]
+        calls += [(one, ["XGROUP", "CREATECONSUMER", "stream", "workers", "w"])]
+        with self.recording(nodes[0], file):
+            real = [(f"n{1 + (via is other)}", str(via.call(*words))) for via, words in calls]
+            one.call("INCR", "count")
+            one.call("HELLO", 2)
+            nodes[0].ask("SET", key="json", value="private")
+        for path in self.folder.glob("real.*"):
+            self.assertNotRegex(path.read_text(), r"private|127\.0\.0")
+        seen = self.replay(file)
+        compared = [it for it in seen["requests"] if it["command"] not in ("INCR", "SET")]
+        self.assertCountEqual([(it["node"], it["reply"]) for it in compared], real)
+        self.assertEqual([seen["total"][it] for it in ("sent", "ok")], [len(calls) + 2] * 2)
+        self.assertNotIn("absent", str(seen["notes"]))
+
+        again, traffic = self.folder / "again.toml", file.with_suffix(".traffic")
+        nodes[1].cli("sim", "init", again, "--traffic", traffic, "--measure-keys")
+        self.assertEqual(*(it.with_suffix(".keys").read_text() for it in (file, again)))
+        self.assertIn("exists", nodes[0].cli("sim", "init", file, "--record", "30m", code=2))
+
+        with self.recording(nodes[0], file := self.folder / "broken.toml", "--keep-values"):
+            one.call("SET", "k", "private")
+            nodes[1].kill()
+        seen = self.replay(file)
+        self.assertEqual(seen["values"][0]["values"], ["private"])
+        self.assertIn("the recording of n2 broke off", str(seen["notes"]))
+
+    def test_the_output_of_redis_cli_for_a_node_replays(self):
+        [node], file = self.form([self.node("alone")]), self.folder / "monitor.txt"
+        command = ["redis-cli", "-p", str(node.port), "monitor"]
+        with file.open("w") as out, subprocess.Popen(command, stdout=out) as monitor:
+            try:
+                wait_for("the monitor", file.read_text)
+                self.enterContext(node.connect()).call("INCR", "hits")
+                wait_for("the command", lambda: "hits" in file.read_text())
+            finally:
+                monitor.kill()
+        scenario = self.folder / "short.toml"
+        scenario.write_text("name = 'x'\nduration = '1s'\ncluster.partitions = 4")
+        self.assertEqual(self.replay(scenario, "--traffic", file)["values"][0]["values"], ["1"])
+
+
 class Page(Case):
     @classmethod
     def setUpClass(cls):
@@ -97,6 +176,13 @@ class Page(Case):
             self.assertEqual(cells[:5], [str(group[name]) for name in names])
             self.assertIn(" ".join(cells).split(), lines)
         self.assertRegex(self.text, f"INCR +{self.texts('#timeline .figure')[3]} +from 3.0 s")
+
+    def test_the_headline_is_what_the_clients_saw(self):
+        total = self.data["clients"]["total"]
+        failed = f"{total['sent'] - total['ok']} of {total['sent']} requests failed."
+        outage = self.texts("#timeline .figure")[3]
+        self.assertEqual(self.texts("h1"), [f"{failed} INCR stopped for {outage}."])
+        self.assertEqual(self.texts("#badge"), ["outage"])
 
     def test_a_click_leads_to_the_diagram_of_a_request(self):
         self.click(".slot:has(.refused)")

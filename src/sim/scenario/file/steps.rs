@@ -307,7 +307,7 @@ impl Reader {
     fn traffic<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Traffic> {
         let mut fields = Fields::of(parser, "[traffic]", value)?;
         self.needs_redis.push(fields.at);
-        let files = fields.take("file").into_iter().flat_map(super::commands::one_or_more);
+        let files = fields.take("file").into_iter().flat_map(commands::one_or_more);
         let files = files.filter_map(|it| parser.name(it)).map(String::from).collect();
         let keys_file = fields.take("keys").and_then(|it| parser.name(it)).map(String::from);
         let via = self.via(parser, fields.take("via"));
