@@ -60,9 +60,8 @@ pub(crate) struct Export {
     /// Write an RDB file for Redis 7.0 or later, or Valkey
     #[arg(long, conflicts_with_all = ["json_values", "prefix", "pattern"])]
     rdb: bool,
-    /// With --rdb, copy each key as it is when it is reached, which takes no memory on the nodes
-    #[arg(long, requires = "rdb")]
-    no_snapshot: bool,
+    #[command(flatten)]
+    rdb_flags: rdb::RdbFlags,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
@@ -79,7 +78,7 @@ const FAILURES_SHOWN: u64 = 20;
 impl Export {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         if self.rdb {
-            return rdb::export(Path::new(&self.file), &self.client, &self.level, self.no_snapshot);
+            return rdb::export(Path::new(&self.file), &self.client, &self.level, self.rdb_flags);
         } else if self.table().is_some() && self.json_values {
             return Err(Failure::Usage(String::from("--json-values does not apply to CSV")));
         } else if self.file == "-" && self.client.output.is_some() && self.table().is_none() {

@@ -70,7 +70,8 @@ impl<'a, W: Write> Converter<'a, W> {
         let kind = shown.kind.as_deref().map_or(Some(Kind::String), Kind::from_name);
         let kind = kind.ok_or_else(|| unfit("its type is newer than this program"))?;
         let (value, file) = self.open.take().unzip();
-        let mut value = value.unwrap_or_else(|| ValueWriter::new(kind));
+        let mut value = value
+            .unwrap_or_else(|| ValueWriter::new(kind).with_new_streams(export.flags.new_streams));
         value.add_shown(&shown.value).map_err(|why| unfit(&why.to_string()))?;
         if part.next().is_some() {
             let file = file.map_or_else(|| parts::temporary_file(&export.folder), Ok);
@@ -81,6 +82,13 @@ impl<'a, W: Write> Converter<'a, W> {
         }
         if value.is_empty() {
             return Ok(());
+        }
+        if value.depends_on_server() && !export.flags.new_streams {
+            export.warn(&format!(
+                "the stream {} has an entry that Redis 8.8 and Valkey 9.1 misread; for those, use \
+                 `peerage export --rdb --new-streams`",
+                printable_cut(key, 200)
+            ));
         }
         self.counts.keys += 1;
         self.out.put_key(database, key, kind, shown.expires_ms).map_err(Failure::output)?;

@@ -8,6 +8,7 @@ mod convert;
 use std::io::{self, BufWriter, IsTerminal, Seek, Write};
 use std::path::{Path, PathBuf};
 
+use clap::Args;
 use peerage_client::Call;
 use peerage_core::api::FUNCTIONS_BUCKET;
 use peerage_core::hash::DEFAULT_BUCKET;
@@ -28,11 +29,23 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// The keys with siblings that a node names in its log.
 const LOGGED_KEYS_MAX: u64 = 100;
 
+/// The flags of `export` that need `--rdb`.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct RdbFlags {
+    /// With --rdb, copy each key as it is when it is reached, which takes no memory on the nodes
+    #[arg(long, requires = "rdb")]
+    no_snapshot: bool,
+    /// With --rdb, suit Redis 8.8 and Valkey 9.1 instead of Redis 7, which encodes stream values of
+    /// exactly 16,378 or 2,097,146 bytes differently
+    #[arg(long, requires = "rdb")]
+    new_streams: bool,
+}
+
 struct Export<'a> {
     /// The one bucket to write, instead of all databases.
     bucket: Option<&'a str>,
     level: ReadLevel,
-    no_snapshot: bool,
+    flags: RdbFlags,
     /// Where temporary files go.
     folder: PathBuf,
     is_in_node: bool,
@@ -41,25 +54,25 @@ struct Export<'a> {
 /// Runs `export --rdb`.
 pub(crate) fn export(
     path: &Path,
-    flags: &ClientFlags,
+    client_flags: &ClientFlags,
     level: &ReadLevel,
-    no_snapshot: bool,
+    flags: RdbFlags,
 ) -> Result<(), Failure> {
     let is_stdout = path == Path::new("-");
-    if is_stdout && (io::stdout().is_terminal() || flags.output.is_some()) {
+    if is_stdout && (io::stdout().is_terminal() || client_flags.output.is_some()) {
         let text = "an RDB file on stdout needs a pipe or a file there, and no --output";
         return Err(Failure::Usage(String::from(text)));
     }
-    let client = &mut flags.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
-    let (bucket, folder) = (flags.bucket.as_deref(), create::scratch_folder(path));
-    let export = Export { bucket, level: level.clone(), no_snapshot, folder, is_in_node: false };
+    let client = &mut client_flags.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+    let (bucket, folder) = (client_flags.bucket.as_deref(), create::scratch_folder(path));
+    let export = Export { bucket, level: level.clone(), flags, folder, is_in_node: false };
     let mut counts = Counts::default();
     if is_stdout {
         export.write(client, &mut io::stdout().lock(), &mut counts)?;
     } else {
         create::replace(path, |mut file| export.write(client, &mut file, &mut counts))?;
     }
-    let Some(format) = flags.output else { return Ok(()) };
+    let Some(format) = client_flags.output else { return Ok(()) };
     let mut printer = Printer::new(format, &["exported", "with_siblings"], io::stdout().lock());
     let row = [Cell::Number(counts.keys), Cell::Number(counts.with_siblings)];
     printer.row(&row).and_then(|()| printer.end()).map(drop).map_err(Failure::output)
@@ -70,8 +83,8 @@ pub(crate) fn write_in_node(
     node: mpsc::Sender<DuplexStream>,
     out: &mut dyn Write,
 ) -> Result<(), String> {
-    let (level, folder) = (ReadLevel::default(), std::env::temp_dir());
-    let export = Export { bucket: None, level, no_snapshot: false, folder, is_in_node: true };
+    let (level, flags, folder) = (ReadLevel::default(), RdbFlags::default(), std::env::temp_dir());
+    let export = Export { bucket: None, level, flags, folder, is_in_node: true };
     let written = Client::in_process(node, TIMEOUT_MS)
         .and_then(|mut client| export.write(&mut client, out, &mut Counts::default()));
     written.map(drop).map_err(|why| why.to_string())
@@ -88,7 +101,7 @@ impl Export<'_> {
         let job = Job {
             command: "export",
             level: self.level.clone(),
-            no_snapshot: self.no_snapshot,
+            no_snapshot: self.flags.no_snapshot,
             folder: self.folder.clone(),
             is_quiet: self.is_in_node,
             includes: &|name: &str| {
@@ -147,7 +160,7 @@ impl Export<'_> {
 
     fn warn(&self, text: &str) {
         if self.is_in_node {
-            tracing::warn!("an RDB file {text}");
+            tracing::warn!("RDB file: {text}");
         } else {
             eprintln!("export: warning: {text}");
         }

@@ -7,14 +7,27 @@ const FRAME_BYTES: usize = 7;
 /// The sizes from which Redis 7 takes one more byte for the length behind an element.
 const LENGTH_STEPS: [usize; 4] = [1 << 7, (1 << 14) - 1, (1 << 21) - 1, (1 << 28) - 1];
 
-#[derive(Default)]
-pub(super) struct Listpack {
+/// Redis 8.8 and Valkey 9.1 take that byte one size later. No encoding of an element of exactly
+/// such a size suits both them and Redis 7, and the version of a file does not tell which it has.
+#[derive(Debug, Default)]
+pub(super) struct Dialect {
+    pub(super) is_newer: bool,
+    /// Whether there was such an element.
+    pub(super) matters: bool,
+}
+
+pub(super) struct Listpack<'a> {
+    dialect: &'a mut Dialect,
     elements: Vec<u8>,
     /// The maximum stands for any higher number.
     count: u16,
 }
 
-impl Listpack {
+impl<'a> Listpack<'a> {
+    pub(super) fn new(dialect: &'a mut Dialect) -> Self {
+        Self { dialect, elements: Vec::new(), count: 0 }
+    }
+
     /// Adds a number. Redis reads those from 2^63 on as negative.
     pub(super) fn number(&mut self, number: u64) {
         let bytes = number.to_le_bytes();
@@ -48,7 +61,10 @@ impl Listpack {
         self.elements.extend_from_slice(head);
         self.elements.extend_from_slice(body);
         let length = head.len() + body.len();
-        let highest = LENGTH_STEPS.partition_point(|&step| step <= length);
+        let differs = LENGTH_STEPS[1..].contains(&length);
+        self.dialect.matters |= differs;
+        let steps = LENGTH_STEPS.partition_point(|&step| step <= length);
+        let highest = steps - usize::from(differs && self.dialect.is_newer);
         for place in (0..=highest).rev() {
             let digit = size(length >> (7 * place))[0] & 0x7f;
             self.elements.push(if place == highest { digit } else { 0x80 | digit });

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::draft::{Draft, Section};
-use super::listpack::Listpack;
+use super::listpack::{Dialect, Listpack};
 use super::{put_length, put_number, put_string};
 use crate::api::collection::stream::{
     CONSUMERS, Consumer, ENTRIES, GROUPS, Group, Id, METADATA, Metadata, PENDING,
@@ -20,6 +20,7 @@ const NODE_ENTRIES: usize = 100;
 /// What is known of a stream from its parts so far. Their entries ascend.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
+    pub(super) dialect: Dialect,
     nodes: Section,
     entries: usize,
     first_id: Option<Id>,
@@ -39,7 +40,7 @@ impl Stream {
     pub(super) fn add(&mut self, draft: &mut Draft, trees: &Trees) {
         let entries: Vec<&Pair> = trees.range(ENTRIES, 0..usize::MAX).collect();
         for node in entries.chunks(NODE_ENTRIES) {
-            draft.add(&mut self.nodes, |out| put_node(out, node));
+            draft.add(&mut self.nodes, |out| put_node(out, node, &mut self.dialect));
         }
         self.entries += entries.len();
         self.first_id = self.first_id.or(entries.first().map(|entry| Id::of_key(&entry.0)));
@@ -56,7 +57,7 @@ impl Stream {
     }
 
     pub(super) fn finish(self, draft: &mut Draft) {
-        let Self { nodes, entries, first_id, metadata, groups } = self;
+        let Self { nodes, entries, first_id, metadata, groups, .. } = self;
         draft.put_section(nodes);
         draft.put(|out| {
             put_length(out, entries);
@@ -108,10 +109,10 @@ impl Deliveries {
 }
 
 /// The first entry gives the node its id, and the field names that the others may share.
-fn put_node(out: &mut Vec<u8>, entries: &[&Pair]) {
+fn put_node(out: &mut Vec<u8>, entries: &[&Pair], dialect: &mut Dialect) {
     let first = Id::of_key(&entries[0].0);
     let names: Vec<_> = fields(&entries[0].1).map(|(name, _)| name).collect();
-    let mut node = Listpack::default();
+    let mut node = Listpack::new(dialect);
     for count in [entries.len(), 0, names.len()] {
         node.number(count as u64);
     }

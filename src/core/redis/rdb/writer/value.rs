@@ -30,6 +30,18 @@ impl ValueWriter {
         Self { kind, draft, elements, stream }
     }
 
+    /// Chooses Redis 8.8 and Valkey 9.1 over Redis 7, where a stream cannot suit all.
+    #[must_use]
+    pub fn with_new_streams(mut self, is_newer: bool) -> Self {
+        self.stream.dialect.is_newer = is_newer;
+        self
+    }
+
+    /// Whether that choice has made a difference.
+    pub fn depends_on_server(&self) -> bool {
+        self.stream.dialect.matters
+    }
+
     /// Adds a whole string, or the JSON text of the next part of a collection.
     pub fn add_shown(&mut self, shown: &[u8]) -> Result<(), Fault> {
         if self.kind == Kind::String {
