@@ -94,6 +94,11 @@ impl Capture<'_> {
         Ok(())
     }
 
+    /// Ends the file, after an attempt has succeeded.
+    pub(super) fn finish(self, link: &[u8]) -> Result<(), Failure> {
+        self.recorder.finish(link)
+    }
+
     fn read_cut(&mut self, buckets: &[Bucket], cut: &mut Cut) -> Result<(), Stop> {
         cut.align(self.client)?;
         let barrier = cut.barrier(self.client, self.partitions)?;

@@ -152,11 +152,11 @@ impl Follow {
             self.persist(&mut capture, &status.cluster, Capture::attempt)?;
         let time_ms = ended_ms.max(keeper.listing.points.last().map_or(0, |it| it.time_ms + 1));
         let point = Point { number: keeper.listing.newest_number() + 1, time_ms, is_full };
-        let Capture { recorder, keys, damaged, .. } = capture;
-        recorder.finish(&link(point, keeper.last))?;
+        let (keys, damaged) = (capture.keys, capture.damaged.len());
+        capture.finish(&link(point, keeper.last))?;
         keeper.commit(&file, point, ended_ms.saturating_sub(self.keep))?;
         let bytes = file.metadata().map_err(cannot_write)?.len();
-        Ok(Added { point, started_ms, keys, bytes, damaged: damaged.len() })
+        Ok(Added { point, started_ms, keys, bytes, damaged })
     }
 
     /// Repeats a step through the failures of the cluster. Returns the cluster's time before and
