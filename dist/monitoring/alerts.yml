@@ -230,3 +230,22 @@ groups:
         annotations:
           summary: "The certificate chain of {{ $labels.instance }} expires within three weeks."
           description: "Run `peerage certs create NAME --renew`, or renew the CA that expires."
+
+  # These need the --metrics-file of `peerage backup follow`, in node_exporter's textfile collector.
+  - name: peerage-backup
+    rules:
+      - alert: PeerageBackupStale
+        expr: time() - peerage_backup_timestamp_seconds > 2 * peerage_backup_interval_seconds + 300
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} has no recent restore point."
+          description: "`journalctl -u peerage-backup` says why."
+
+      - alert: PeerageBackupIncomplete
+        expr: peerage_backup_damaged_collections > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} lacks a damaged collection."
+          description: "Its log names the key. Restore that from an earlier time, or salvage it."

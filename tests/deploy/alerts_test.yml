@@ -94,3 +94,19 @@ tests:
           - {labels: '{instance="full",alertname="PeerageOutOfMemory"}', value: 1}
           - {labels: '{instance="full",alertname="PeeragePartlyUnavailable"}', value: 1}
           - {labels: '{instance="rotten",alertname="PeerageCorruption"}', value: 1}
+  # A backup is stale by its own interval.
+  - interval: 1m
+    input_series:
+      - {series: 'peerage_backup_timestamp_seconds{instance="stopped"}', values: "0+0x30"}
+      - {series: 'peerage_backup_interval_seconds{instance="stopped"}', values: "10+0x30"}
+      - {series: 'peerage_backup_timestamp_seconds{instance="hourly"}', values: "0+0x30"}
+      - {series: 'peerage_backup_interval_seconds{instance="hourly"}', values: "3600+0x30"}
+      - {series: 'peerage_backup_timestamp_seconds{instance="running"}', values: "0+60x30"}
+      - {series: 'peerage_backup_interval_seconds{instance="running"}', values: "10+0x30"}
+      - {series: 'peerage_backup_damaged_collections{instance="running"}', values: "1+0x30"}
+    promql_expr_test:
+      - expr: count by (instance, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{instance="stopped",alertname="PeerageBackupStale"}', value: 1}
+          - {labels: '{instance="running",alertname="PeerageBackupIncomplete"}', value: 1}

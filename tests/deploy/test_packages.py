@@ -35,11 +35,12 @@ class Packages(Case):
         cli("token", "create", "app", "--role", "write", "--tokens-file", self.etc / "tokens")
         cli("certs", "create", subject, "--dir", self.etc)
 
-    def test_the_systemd_unit_and_the_example_settings(self):
-        unit = self.etc / "peerage.service"
-        text = (DIST / "debian" / "peerage.service").read_text()
-        unit.write_text(text.replace("/usr/bin/peerage", PEERAGE))
-        self.assertNotIn("peerage", run("systemd-analyze", "verify", "--man=no", unit))
+    def test_the_systemd_units_and_the_example_settings(self):
+        for name in ("peerage.service", "peerage-backup.service"):
+            unit = self.etc / name
+            text = (DIST / "debian" / name).read_text()
+            unit.write_text(text.replace("/usr/bin/peerage", PEERAGE))
+            self.assertNotIn("peerage", run("systemd-analyze", "verify", "--man=no", unit))
         example = DIST / "debian" / "peerage.toml"
         cli("config", "check", "--config", example)
         self.credentials("n1=n1.example")
