@@ -221,7 +221,7 @@ impl Leader {
         let read = (snapshot, matches!(check, Check::Offer));
         let state = (term.room(env), std::mem::take(&mut self.deletions));
         let mut evaluation = Evaluation::new(env, replica, (head, ids), read, state);
-        let mut pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
+        let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
         self.requests.on_pages_written(evaluation.seal_pages(env));
         self.deletions = evaluation.end_requests(env);
         // Without a read that covers all keys, the next broadcast must confirm the replies.
