@@ -368,7 +368,7 @@ impl Client {
             let node = &self.nodes[self.first];
             match self.open(node).await {
                 Ok(connection) => return Ok(connection),
-                // Retrying a wrong token would only lock out other clients at this address.
+                // A node of an earlier release would lock this address out after a few retries.
                 Err(reason) if !reason.is_of_this_node() => return Err(Refused::from(reason)),
                 Err(reason) => reasons.push(reason),
             }
