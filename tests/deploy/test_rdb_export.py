@@ -196,7 +196,7 @@ class Refusals(Exports):
         node.cli("set", "k", "v")
         file, _ = self.export(node)
         before = file.read_bytes()
-        self.assertIn("nowhere", self.export(node, "--bucket", "nowhere", code=1)[1])
+        self.assertIn("no such bucket", self.export(node, "--bucket", "nowhere", code=1)[1])
         self.export(node, "--prefix", "k", code=2)
         node.cli("set", "libraries", "rubbish", "--bucket", "redis.functions")
         self.assertIn("FUNCTION FLUSH", self.export(node, code=1)[1])
