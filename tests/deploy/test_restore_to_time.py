@@ -135,9 +135,9 @@ class RestoreToTime(Case):
     def follow(self):
         addresses = ",".join(node.addr for node in self.nodes)
         command = [PEERAGE, "backup", "follow", self.folder / "backup", "--addr", addresses]
-        with open(self.folder / "points", "ab") as out, open(self.folder / "errors", "ab") as log:
+        with open(self.folder / "points", "ab") as out:
             flags = ("--interval", "1s", "-o", "jsonl")
-            self.backup = subprocess.Popen([*command, *flags], stdout=out, stderr=log)
+            self.backup = subprocess.Popen([*command, *flags], stdout=out)
 
     def kill_backup(self):
         self.backup.kill()
@@ -151,14 +151,14 @@ class RestoreToTime(Case):
         began_ms = now_ms()
 
         def is_covered():
-            self.assertIsNone(self.backup.poll(), (self.folder / "errors").read_text())
+            self.assertIsNone(self.backup.poll(), "the backup has ended")
             point_ms = max((it["started_ms"] for it in self.points()), default=0)
             return all(
                 any(began_ms < sent and acked < point_ms for sent, acked, _ in writer.history)
                 for writer in writers
             )
 
-        wait_for("a restore point", is_covered, 180)
+        wait_for("a restore point", is_covered, 120)
         return now_ms()
 
     def check_restore(self, writers, at_ms, database):

@@ -49,6 +49,8 @@ pub(super) struct Header {
 pub(super) struct Contents {
     pub(super) header: Header,
     pub(super) buckets: Vec<(Bucket, Counts)>,
+    /// The damaged collections that a restore point lacks, by bucket and key. A file names none.
+    pub(super) damaged: Vec<(String, Vec<u8>)>,
 }
 
 /// The keys of one bucket, counted.
@@ -170,7 +172,7 @@ impl<R: Read> Reader<BufReader<R>> {
 
 impl Contents {
     pub(super) fn new(header: Header) -> Self {
-        Self { header, buckets: Vec::new() }
+        Self { header, buckets: Vec::new(), damaged: Vec::new() }
     }
 
     /// Starts the next bucket.

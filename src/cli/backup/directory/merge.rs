@@ -81,6 +81,7 @@ pub(super) fn write(folder: &Path, chain: &[Point], out: impl Write) -> Result<C
         pages: Pages::default(),
     };
     let (mut items, mut value) = (sorter.finish().map_err(no_scratch)?, Vec::new());
+    let mut damaged = Vec::new();
     while let Some(item) = items.pop().map_err(no_scratch)? {
         let entry = Entry::of(&item).ok_or_else(malformed)?;
         let Record { op, key, body } = entry.record;
@@ -100,7 +101,11 @@ pub(super) fn write(folder: &Path, chain: &[Point], out: impl Write) -> Result<C
         }
         if !items.has_more_of(&item[0]) {
             merger.batch_bytes += key.len() + value.len();
-            merger.write_key(key, Value::decode(&value).ok_or_else(malformed)?)?;
+            let decoded = Value::decode(&value).ok_or_else(malformed)?;
+            if matches!(decoded, Value::Damaged) {
+                damaged.push((entry.bucket.to_owned(), key.to_vec()));
+            }
+            merger.write_key(key, decoded)?;
             merger.drop_pages();
             value.clear();
         }
@@ -109,7 +114,7 @@ pub(super) fn write(folder: &Path, chain: &[Point], out: impl Write) -> Result<C
     for empty in &outline.buckets {
         merger.output.write(empty, Part::ONLY, &[])?;
     }
-    merger.output.finish()
+    Ok(Contents { damaged, ..merger.output.finish()? })
 }
 
 impl Outline {

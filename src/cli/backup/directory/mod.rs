@@ -30,14 +30,14 @@ use crate::cli::output::text::{counted, utc};
 use listing::Listing;
 
 /// The last restore point up to a time, or else the newest, as an ordinary backup in a temporary
-/// file. Also returns the time of that point.
-pub(crate) fn open_at(folder: &Path, at_ms: Option<u64>) -> Result<(File, u64), Failure> {
+/// file. Also returns what that point holds.
+pub(super) fn open_at(folder: &Path, at_ms: Option<u64>) -> Result<(File, Contents), Failure> {
     let listing = Listing::read(folder)?;
     let chain = listing.chain_at(at_ms.unwrap_or(u64::MAX))?;
     let mut file = temporary_file(&std::env::temp_dir()).map_err(no_scratch)?;
     let contents = merge::write(folder, chain, BufWriter::new(&file))?;
     file.rewind().map_err(no_scratch)?;
-    Ok((file, contents.header.started_ms))
+    Ok((file, contents))
 }
 
 /// Checks every file, and merges every chain. Returns what the newest restore point holds.

@@ -35,8 +35,8 @@ use self::selection::{Selection, SelectionFlags};
 use self::time::Moment;
 use self::writer::KeyWriter;
 use super::plan::{TIMEOUT_MS, status};
-use super::retry;
 use super::verify::{self, Block, Reader};
+use super::{directory, retry};
 use crate::cli::admin::cluster::confirm;
 use crate::cli::client::{Client, ClientFlags, WriteLevel};
 use crate::cli::data::parts::Part;
@@ -162,7 +162,9 @@ impl Restore {
         if at_ms.is_some() {
             eprintln!("restore: --at is {}", time::show(unix_ms, &zone));
         }
-        let (file, point_ms) = super::directory::open_at(&self.path, at_ms)?;
+        let (file, contents) = directory::open_at(&self.path, at_ms)?;
+        let point_ms = contents.header.started_ms;
+        plan.damaged = contents.damaged;
         let gap = Duration::from_secs(unix_ms.saturating_sub(point_ms).div_ceil(1_000));
         let (point, age) = (time::show(point_ms, &zone), humantime::format_duration(gap));
         let relation = if at_ms.is_some() { "earlier" } else { "ago" };

@@ -36,6 +36,8 @@ pub(super) struct Plan {
     pub(super) value_bytes_max: usize,
     /// The buckets, by their names in the backup.
     pub(super) buckets: BTreeMap<String, Target>,
+    /// Keys that existed although the backup lacks them, with their buckets. They are not deleted.
+    pub(super) damaged: Vec<(String, Vec<u8>)>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -77,6 +79,7 @@ impl Plan {
             read_level: level.to_read_first(default),
             value_bytes_max: usize::try_from(value_bytes_max).unwrap_or(usize::MAX),
             buckets: BTreeMap::new(),
+            damaged: Vec::new(),
             warnings: Vec::new(),
         })
     }
@@ -90,7 +93,10 @@ impl Plan {
     ) -> Result<ExtraKeys, Failure> {
         let (listed, mut extra) = (bucket::listed(client)?, ExtraKeys::new());
         for (source, saved) in self.sources(contents, &listed)? {
-            let census = censuses.remove(&source).unwrap_or_default();
+            let mut census = censuses.remove(&source).unwrap_or_default();
+            for (_, key) in self.damaged.iter().filter(|(bucket, _)| *bucket == source) {
+                census.names.insert(key);
+            }
             let name = self.selection.into.clone().unwrap_or_else(|| source.clone());
             let current = listed.iter().find(|it| it.name == name);
             let current = current.and_then(|it| it.settings.as_ref());
