@@ -125,6 +125,13 @@ class OneNode(RestoreCase):
         self.restore(*flags, "--prefix", "n")
         self.assertEqual(self.values("stats"), {"name": "Ada"})
 
+    def test_an_element_that_is_too_long_is_found_before_anything_is_written(self):
+        redis = self.enterContext(self.server.connect())
+        redis.call("RPUSH", "list", "x" * 900, b'a"\\\x01\xff' * 300)
+        self.back_up()
+        (self.server,) = self.cluster(1, "--value-bytes-max", "1kB")
+        self.assertIn("--value-bytes-max 1500 or more. Nothing was written", self.restore(code=1))
+
     def test_a_time_is_local_and_one_that_cannot_be_restored_changes_nothing(self):
         times, files = [], []
         for value in "abc":

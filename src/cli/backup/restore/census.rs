@@ -30,6 +30,7 @@ pub(super) struct Census {
     pub(super) feature_level: u32,
     pub(super) has_ttl: bool,
     pub(super) has_parts: bool,
+    /// The longest string, also within a collection.
     pub(super) longest_string_bytes: usize,
     /// The longest JSON text of a collection, or of a part of one.
     pub(super) longest_collection_bytes: usize,
@@ -92,11 +93,12 @@ impl Census {
         let single = record.siblings.is_empty().then_some(shown);
         for version in record.siblings.iter().chain(single) {
             self.has_ttl |= version.expires_ms.is_some();
-            let longest = match version.kind {
-                Some(_) => &mut self.longest_collection_bytes,
-                None => &mut self.longest_string_bytes,
-            };
-            *longest = version.value.len().max(*longest);
+            let mut bytes = version.value.len();
+            if version.kind.is_some() {
+                self.longest_collection_bytes = self.longest_collection_bytes.max(bytes);
+                bytes = longest_element_bytes(&version.value);
+            }
+            self.longest_string_bytes = self.longest_string_bytes.max(bytes);
         }
         self.has_parts |= part.is_some();
         self.feature_level = self.feature_level.max(keys::feature_level(record));
@@ -113,6 +115,22 @@ impl Census {
         }
         is_first
     }
+}
+
+/// The longest string in the text of a collection. That need not be UTF-8, as JSON parsers demand.
+fn longest_element_bytes(text: &[u8]) -> usize {
+    let (mut bytes, mut longest) = (text.iter(), 0);
+    while bytes.any(|&it| it == b'"') {
+        let mut length = 0;
+        while let Some(&byte) = bytes.next().filter(|&&it| it != b'"') {
+            if byte == b'\\' && bytes.next() == Some(&b'u') {
+                bytes.nth(3);
+            }
+            length += 1;
+        }
+        longest = longest.max(length);
+    }
+    longest
 }
 
 impl NamedKeys {
