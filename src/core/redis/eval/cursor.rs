@@ -11,7 +11,7 @@ use super::Meter;
 use crate::api::Fault;
 use crate::api::collection::paged::{Cell, Changes, Miss, PageSource, Paged, Place};
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
-use crate::api::collection::{Pair, Tree};
+use crate::api::collection::{Kind, Pair, Tree};
 use crate::planted::{ExtraBug, planted};
 
 /// The steps for finding one key or rank, and for changing a pair there.
@@ -189,11 +189,22 @@ impl Cursor<'_> {
         operation: impl FnOnce(&mut Paged, &mut PageSource<'_>) -> Result<R, Miss>,
     ) -> Result<R, Fault> {
         let (bytes, max) = (key.len().max(value.len()) as u64, self.part_bytes_max);
-        if bytes > max {
+        if bytes > max && bytes - max > self.framing_bytes() {
             return Err(Fault::ValueTooLarge { bytes, max });
         }
         self.is_changed = true;
         self.run((CHANGE_STEPS, 2 * (key.len() + value.len())), operation)
+    }
+
+    /// What a pair may have beside the longest element: its score, or the other fields of an entry.
+    fn framing_bytes(&self) -> u64 {
+        if self.trees.kind() == Kind::SortedSet {
+            size_of::<f64>() as u64
+        } else if self.trees.kind() == Kind::Stream {
+            self.part_bytes_max / 256
+        } else {
+            0
+        }
     }
 
     /// Pays steps and bytes for an operation, and runs it.

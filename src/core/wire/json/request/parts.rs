@@ -18,7 +18,7 @@ use super::{Parser, collection};
 use crate::api::collection::damage::Inspection;
 use crate::api::collection::parts::Position;
 use crate::api::{Command, Download, Fault, Op, Upload};
-use crate::limits::{BATCH_BYTES_MAX, PAGE_READ_TIMEOUT_MS};
+use crate::limits::{PAGE_READ_TIMEOUT_MS, VALUE_BYTES_CEILING};
 use crate::redis::whole;
 use crate::wire::call::Call;
 use crate::wire::check;
@@ -27,6 +27,8 @@ use crate::wire::json::reply::Body;
 
 /// The longest name of an upload.
 const UPLOAD_ID_BYTES_MAX: usize = 64;
+/// A part has room for the longest element, and for the longest field of a hash with its value.
+const PART_BYTES_MAX: usize = 3 * VALUE_BYTES_CEILING;
 
 impl Parser<'_> {
     pub(super) fn get_part(&self) -> Result<Call, Fault> {
@@ -65,8 +67,8 @@ impl Parser<'_> {
         } else {
             let text = self.fields.raw(Field::Value).ok_or_else(|| missing("value"))?;
             check::value(
-                whole::parse(kind, &self.bytes_of(text)?, BATCH_BYTES_MAX)?,
-                BATCH_BYTES_MAX,
+                whole::parse(kind, &self.bytes_of(text)?, PART_BYTES_MAX)?,
+                PART_BYTES_MAX,
             )?
         };
         let upload = Upload {
