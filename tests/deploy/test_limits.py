@@ -109,6 +109,19 @@ class Limits(Case):
         self.check_keys(nodes, 12_000)
         self.check_values(nodes)
 
+    def test_the_longest_value_and_element_come_back_from_a_backup_and_an_export(self):
+        (node,), backup, lines = self.start(1), self.folder / "backup", self.folder / "all.jsonl"
+        client = self.connect(node)
+        client.call("SET", "string", VALUE)
+        client.call("ZADD", "sorted", 1, VALUE)
+        node.cli("backup", "create", backup)
+        node.cli("export", lines)
+        for words in [("backup", "restore", backup, "--yes"), ("import", lines)]:
+            patiently(client, "DEL", "string", "sorted")
+            node.cli(*words)
+            self.assertTrue(patiently(client, "GET", "string") == VALUE, words)
+            self.assertTrue(patiently(client, "ZRANGE", "sorted", 0, -1) == [VALUE], words)
+
     def test_a_command_beyond_a_limit_applies_nothing(self):
         (node,) = self.start(1, "--memory-bytes", "512MiB")
         client, keys = self.connect(node), names(KEYS_MAX + 1)

@@ -72,12 +72,13 @@ impl Limits {
     }
 
     /// Whether a collection with this JSON text may be too large for SET, and can go in parts.
+    /// SET would store it without pages, so it takes only the size of a few parts.
     pub(crate) fn needs_parts(&self, bucket: Option<&str>, text: &[u8]) -> bool {
         let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
         let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
         self.feature_level >= if self.convergent.contains(bucket) { 4 } else { 3 }
-            && text.len() > bytes_max / STORED_GROWTH
+            && text.len() > bytes_max.min(4 * COLLECTION_PART_BYTES) / STORED_GROWTH
     }
 }
 
