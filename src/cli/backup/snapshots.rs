@@ -184,9 +184,12 @@ impl Snapshots {
         names: &[(&[u8], Bytes)],
     ) -> Result<Vec<Bytes>, Stop> {
         let (mut calls, mut pages) = (Vec::new(), Vec::new());
-        for (key, name) in names {
-            let id = &self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?.id;
-            let call = call("SNAPSHOT_PAGE", bucket.name, key).text("snapshot", id);
+        for (index, (key, name)) in names.iter().enumerate() {
+            let open = self.open.get(&bucket.partition_of(key)).ok_or(Stop::SnapshotLost)?;
+            // Requests with one key would wait for each other. The tag keeps the partition.
+            let key = format!("{{{}}}{index}", open.key);
+            let call =
+                call("SNAPSHOT_PAGE", &open.bucket, key.as_bytes()).text("snapshot", &open.id);
             calls.push(call.text("cursor", &text::base64(name)));
         }
         for answer in send(client, &calls)? {

@@ -44,6 +44,14 @@ pub(crate) enum SnapshotAction {
 }
 
 impl SnapshotRequest {
+    /// Whether its key only leads to the partition, so that the leader need not write it back.
+    pub(crate) fn ignores_value(&self) -> bool {
+        !matches!(
+            self.action,
+            SnapshotAction::Open { is_one_key: true } | SnapshotAction::Part { .. }
+        )
+    }
+
     pub(crate) fn feature_level(&self) -> u32 {
         if matches!(self.action, SnapshotAction::Join { .. } | SnapshotAction::Page { .. }) {
             5

@@ -30,7 +30,7 @@ use crate::cli::backup::directory::state::Feed;
 use crate::cli::backup::output::json;
 use crate::cli::backup::retry;
 use crate::cli::backup::snapshots::{Placement, Stop};
-use crate::cli::client::{Client, Level, ReadLevel};
+use crate::cli::client::Client;
 use crate::cli::data::pages;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
@@ -54,7 +54,7 @@ pub(super) struct Capture<'a> {
 impl Capture<'_> {
     /// Step 1. Returns the listed buckets and the implicit ones.
     pub(super) fn catch_up(&mut self) -> Result<Vec<Bucket>, Stop> {
-        let (buckets, is_new) = (self.buckets()?, self.feeds.is_empty());
+        let buckets = self.buckets()?;
         let is_stale = |name: &String, feed: &mut Feed| {
             let bucket = buckets.iter().find(|it| it.name == *name);
             bucket.is_none_or(|it| it.is_single_partition() != feed.is_single_partition)
@@ -66,7 +66,7 @@ impl Capture<'_> {
         let mut no_cut = Cut::open(self.client, &[])?;
         let barrier = no_cut.barrier(self.client, self.partitions)?;
         for bucket in &buckets {
-            if self.feeds.contains_key(&bucket.name) || is_new && !self.is_empty(bucket)? {
+            if !self.is_unused(bucket, &barrier) {
                 self.read_feed(bucket, &barrier, &mut no_cut)?;
             }
         }
@@ -104,10 +104,7 @@ impl Capture<'_> {
         let barrier = cut.barrier(self.client, self.partitions)?;
         self.recorder.write(Op::Cut, &[], &[])?;
         for bucket in buckets {
-            if !self.feeds.contains_key(&bucket.name)
-                && self.is_empty(bucket)?
-                && cut.is_unchanged(self.client, &bucket.name)?
-            {
+            if self.is_unused(bucket, &barrier) && cut.is_unchanged(self.client, &bucket.name)? {
                 continue;
             }
             self.read_feed(bucket, &barrier, cut)?;
@@ -199,12 +196,9 @@ impl Capture<'_> {
         Ok(buckets)
     }
 
-    /// A feed reads the changes of all buckets, so an unused one gets none.
-    fn is_empty(&mut self, bucket: &Bucket) -> Result<bool, Stop> {
-        let level = ReadLevel::default().or(Level::Quorum);
-        let count = level.apply(Call::read("COUNT")).text("bucket", &bucket.name);
-        let answer = retry::read_bucket(self.client, &count.json("occupied", "true"))?;
-        Ok(pages::occupied(&answer.ok_or(Stop::SnapshotLost)?).is_some_and(|it| it.is_empty()))
+    /// A feed examines the changes of all buckets, so an unused bucket gets none.
+    fn is_unused(&self, bucket: &Bucket, barrier: &FeedBarrier) -> bool {
+        !self.feeds.contains_key(&bucket.name) && barrier.finds_empty(BucketId::named(&bucket.name))
     }
 
     fn placement<'b>(&self, bucket: &'b Bucket) -> Placement<'b> {

@@ -9,14 +9,19 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::cursor::Cursor;
+use crate::api::{FUNCTIONS_BUCKET, databases};
 use crate::causality::{Dot, NodeId, PartitionClock};
-use crate::hash::PartitionId;
+use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
 use crate::shard::replica::Duty;
 
 /// The events of each partition that a feed must deliver.
 #[derive(Debug, Default)]
-pub struct FeedBarrier(BTreeMap<PartitionId, Required>);
+pub struct FeedBarrier {
+    partitions: BTreeMap<PartitionId, Required>,
+    /// The buckets that every report has found empty.
+    empty: Option<Vec<BucketId>>,
+}
 
 #[derive(Debug, Default)]
 struct Required {
@@ -34,6 +39,8 @@ struct Report {
     clocks: Vec<(PartitionId, usize, PartitionClock)>,
     /// The last write of each snapshot of the cut. No replica may have applied it yet.
     cut: Vec<(PartitionId, Dot)>,
+    /// The buckets of which it has no key, although it has applied those writes.
+    empty: Vec<BucketId>,
 }
 
 impl FeedBarrier {
@@ -45,7 +52,16 @@ impl FeedBarrier {
             cx.partitions.iter().filter(|it| it.may(Duty::ServeFeed) && cx.view.serves(it.id()));
         let clocks =
             served.map(|it| (it.id(), cx.view.replicas(it.id()).len(), it.clock().clone()));
-        Report { node: cx.view.me(), clocks: clocks.collect(), cut }.encode()
+        let has_cut = cut.iter().all(|&(id, last)| {
+            last.seq == 0 || cx.partitions.owned(id).is_some_and(|it| it.clock().contains(last))
+        });
+        let listed = cx.view.layout().map(|it| it.buckets.by_name()).unwrap_or_default();
+        let names = listed.keys().map(String::as_str).chain([FUNCTIONS_BUCKET]);
+        let mut empty: Vec<BucketId> = names.map(BucketId::named).chain(*databases()).collect();
+        empty.retain(|&bucket| {
+            has_cut && cx.partitions.iter().all(|it| cx.table.count(it.id(), bucket) == 0)
+        });
+        Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty }.encode()
     }
 
     /// Adds the report of a shard; `None` if it is malformed.
@@ -53,21 +69,28 @@ impl FeedBarrier {
         let report: Report =
             postcard::from_bytes(report.strip_prefix(&[Self::REPORT_TAG])?).ok()?;
         for (id, replicas, clock) in report.clocks {
-            let required = self.0.entry(id).or_default();
+            let required = self.partitions.entry(id).or_default();
             required.events.join(&clock);
             required.reports += 1;
             required.replicas = required.replicas.max(replicas);
         }
         for (id, last) in report.cut {
-            self.0.entry(id).or_default().events.add_part(last.actor, last.seq, &[]);
+            self.partitions.entry(id).or_default().events.add_part(last.actor, last.seq, &[]);
         }
+        let empty = self.empty.get_or_insert_with(|| report.empty.clone());
+        empty.retain(|bucket| report.empty.contains(bucket));
         Some(())
+    }
+
+    /// Whether no shard had a key of this bucket.
+    pub fn finds_empty(&self, bucket: BucketId) -> bool {
+        self.empty.as_ref().is_some_and(|empty| empty.contains(&bucket))
     }
 
     /// Whether a majority of each of so many partitions has reported.
     pub fn is_complete(&self, partitions: u16) -> bool {
         let has_majority = |it: &Required| 2 * it.reports > it.replicas;
-        (0..partitions).all(|id| self.0.get(&PartitionId(id)).is_some_and(has_majority))
+        (0..partitions).all(|id| self.partitions.get(&PartitionId(id)).is_some_and(has_majority))
     }
 
     /// Whether the feed with this cursor has sent its snapshot and all the events.
@@ -76,7 +99,7 @@ impl FeedBarrier {
             return false;
         };
         (first..=u16::MAX).zip(positions).all(|(id, position)| {
-            let required = self.0.get(&PartitionId(id));
+            let required = self.partitions.get(&PartitionId(id));
             position.scan.is_none()
                 && required.is_some_and(|it| position.reported.includes(&it.events))
         })
@@ -97,7 +120,7 @@ mod tests {
     use crate::api::changes::KeyFilter;
     use crate::causality::{Actor, NodeTag};
     use crate::cluster::ClusterId;
-    use crate::hash::{BucketId, Token};
+    use crate::hash::Token;
     use crate::shard::protocol::changes::Position;
 
     #[test]
@@ -116,7 +139,8 @@ mod tests {
             [(5, 0, 5, false), (3, 0, 5, true), (3, 7, 7, true)]
         {
             let cut = vec![(id, Dot { actor, seq: last })];
-            let report = Report { node: None, clocks: vec![(id, 3, upto(held))], cut };
+            let report =
+                Report { node: None, clocks: vec![(id, 3, upto(held))], cut, empty: Vec::new() };
             barrier.add(&report.encode()).unwrap();
             assert_eq!(barrier.is_complete(1), is_complete);
             assert!(barrier.is_passed_by(&cursor(needed, None)));

@@ -208,7 +208,7 @@ impl<'a> Evaluation<'a> {
         } else if !blocked.is_empty() && reply.has_written() {
             self.wake_for_writes(env, command.keys(), blocked);
         }
-        if !is_blind {
+        if !is_blind && !matches!(&*command, Command::Snapshot(it) if it.ignores_value()) {
             let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
             unwritten.for_each(|key| self.seen.insert(key.clone(), ()));
         }
