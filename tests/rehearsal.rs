@@ -365,6 +365,7 @@ fn oversized_lines_are_refused() {
         let text = sim(2, "run", &format!("a = [{list}]"), None);
         assert!(text.contains("s.toml:3: the scenario has too many values"), "{text}");
     }
+    assert!(sim(2, "run", &format!("{} = 1", "a".repeat(1_000_000)), None).len() < 3_000);
     // Strings and comments are no tables.
     let dots = ".".repeat(500_000);
     let step = format!(r#"{{at = '0s', command = "ECHO "{dots}""}}"#);

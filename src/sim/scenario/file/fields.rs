@@ -8,6 +8,11 @@ use toml::de::{DeTable, DeValue};
 
 use super::{ParseError, literals};
 
+/// An error quotes the file, so it is cut off here.
+const ERROR_BYTES_MAX: usize = 2_000;
+/// After so many errors no more unknown fields are named, because each hint is costly.
+const ERRORS_MAX: usize = 1_000;
+
 /// A value with its position in the text.
 pub(super) type Value<'t> = Spanned<DeValue<'t>>;
 
@@ -39,7 +44,11 @@ impl<'t> Parser<'t> {
 
     /// Reports an error at this byte offset.
     pub(super) fn error(&self, at: usize, text: impl Into<String>) {
-        self.errors.borrow_mut().push((at, text.into()));
+        let mut text: String = text.into();
+        if text.len() > ERROR_BYTES_MAX {
+            text.replace_range(text.floor_char_boundary(ERROR_BYTES_MAX).., "..");
+        }
+        self.errors.borrow_mut().push((at, text));
     }
 
     /// The number of the line with this byte offset.
@@ -220,7 +229,7 @@ impl<'t> Fields<'t> {
 
     /// Reports every field that was not read as unknown.
     pub(super) fn end(self, parser: &Parser<'t>) {
-        for key in self.table.keys() {
+        for key in self.table.keys().take_while(|_| parser.errors.borrow().len() < ERRORS_MAX) {
             let name: &str = key.get_ref();
             if !self.known.contains(&name) && !self.aliases.contains(&name) {
                 let hint = literals::hint(name, &self.known);

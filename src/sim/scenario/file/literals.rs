@@ -108,6 +108,8 @@ pub(super) fn probability_text(per_million: u32) -> String {
 
 /// `; did you mean ...?` with the closest known word, or else a list of all of them.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
+    // No known word is near a longer one, and the distance takes quadratic time.
+    let word = &word[..word.floor_char_boundary(100)];
     let nearest = known.iter().min_by_key(|candidate| distance(word, candidate));
     match nearest {
         Some(nearest) if distance(word, nearest) <= word.len().max(3) / 3 => {
