@@ -26,7 +26,7 @@ use super::bucket::Bucket;
 use super::cut::Cut;
 use super::output::Output;
 use super::snapshots::{Placement, Snapshots, Stop, with_advice};
-use super::{keys, plan, retry};
+use super::{keys, retry, status};
 use crate::cli::client::{Client, ReadLevel};
 use crate::cli::data::pages::{self, FullPage, Large, Stored};
 use crate::cli::data::parts::{self, Buffer, Download, Part};
@@ -283,7 +283,7 @@ impl<W: Write> Copier<'_, W> {
                 self.without_siblings.insert((bucket.into(), key.clone()));
             }
         }
-        if page.is_full { Ok(page) } else { Err(plan::too_old()) }
+        if page.is_full { Ok(page) } else { Err(status::too_old()) }
     }
 
     fn placement<'b>(&self, bucket: &'b Bucket) -> Placement<'b> {

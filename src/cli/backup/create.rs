@@ -9,7 +9,7 @@ use clap::Args;
 
 use super::job::{Job, Written, overtaken};
 use super::output::cannot_write;
-use super::plan::TIMEOUT_MS;
+use super::status::TIMEOUT_MS;
 use crate::cli::client::{ClientFlags, ReadLevel};
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;

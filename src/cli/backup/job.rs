@@ -11,7 +11,7 @@ use peerage_core::api::{FUNCTIONS_BUCKET, Mode};
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
 use super::output::Output;
-use super::plan::{self, Status};
+use super::status::{self, Status};
 use super::verify::{Contents, Header};
 use super::{cut, retry};
 use crate::cli::client::{Client, Level, ReadLevel};
@@ -67,13 +67,13 @@ impl Job<'_> {
         client: &mut Client,
         out: impl Write,
     ) -> Result<Option<Written>, Failure> {
-        let status = plan::status(client)?;
+        let status = status::read(client)?;
         let level = super::level::to_copy(client, self.command, &self.level)?.or(Level::Quorum);
         let has_snapshots = self.has_snapshots(&status, &level);
         let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
             Ok(has_snapshots
                 && status.partitions > 1
-                && plan::status(client)?.feature_level >= CUT_LEVEL
+                && status::read(client)?.feature_level >= CUT_LEVEL
                 && cut::is_needed(client, &level)?)
         };
         let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
@@ -123,7 +123,7 @@ impl Job<'_> {
             }
         }
         // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
-        plan::status(copier.client)?;
+        status::read(copier.client)?;
         if single_partitions(&bucket::listed(copier.client)?) != single {
             let text = "a bucket was converted meanwhile, so its keys have moved; try again";
             return Err(Failure::Failed(String::from(text)));

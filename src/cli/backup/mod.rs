@@ -17,11 +17,11 @@ mod job;
 mod keys;
 pub(super) mod level;
 mod output;
-mod plan;
 pub(super) mod rdb;
 mod restore;
 pub(super) mod retry;
 mod snapshots;
+mod status;
 mod verify;
 
 use clap::{Args, Subcommand};

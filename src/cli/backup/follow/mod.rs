@@ -25,8 +25,8 @@ use tokio::time::Instant;
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
 use super::output::{cannot_write, json};
-use super::plan::{self, Status, TIMEOUT_MS};
 use super::snapshots::{ADVICE, Stop};
+use super::status::{self, Status, TIMEOUT_MS};
 use super::verify::Header;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
@@ -200,7 +200,7 @@ impl Follow {
 
     /// The state of the cluster, if it is the directory's. A new directory has an empty id.
     fn status(&self, client: &mut Client, cluster: &str) -> Result<Status, Failure> {
-        let status = plan::status(client)?;
+        let status = status::read(client)?;
         if !cluster.is_empty() && status.cluster != cluster {
             return Err(Failure::Usage(format!(
                 "{} holds backups of cluster {cluster}, not of {}; use another directory",

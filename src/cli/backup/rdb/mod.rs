@@ -16,7 +16,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
 use super::job::{Job, Written};
-use super::plan::TIMEOUT_MS;
+use super::status::TIMEOUT_MS;
 use super::{bucket, create};
 use crate::cli::client::{Client, ClientFlags, ReadLevel};
 use crate::cli::data::{pages, parts};

@@ -34,7 +34,7 @@ use self::plan::{Plan, Target};
 use self::selection::{Selection, SelectionFlags};
 use self::time::Moment;
 use self::writer::KeyWriter;
-use super::plan::{TIMEOUT_MS, status};
+use super::status::{self, TIMEOUT_MS};
 use super::verify::{self, Block, Reader};
 use super::{directory, retry};
 use crate::cli::admin::cluster::confirm;
@@ -193,7 +193,7 @@ impl Restore {
         }
         let work = Work {
             plan,
-            began_ms: status(client)?.clock.now_ms,
+            began_ms: status::read(client)?.clock.now_ms,
             progress: Progress::start("restore", Some(plan.sum(|it| it.census.keys))),
             expired: AtomicU64::new(0),
         };

@@ -15,8 +15,8 @@ use super::policy::{Facts, Policy};
 use super::selection::Selection;
 use super::siblings::{Kept, SiblingPolicy};
 use crate::cli::backup::bucket::{self, Bucket, Settings};
-use crate::cli::backup::plan::{Status, status};
 use crate::cli::backup::retry;
+use crate::cli::backup::status::{self, Status};
 use crate::cli::backup::verify::Contents;
 use crate::cli::client::{Client, Level, ReadLevel, WriteLevel};
 use crate::cli::data::pages;
@@ -65,11 +65,11 @@ impl Plan {
         let mut value_bytes_max = u64::MAX;
         for place in 0..nodes {
             let mut node = client.fork(place)?;
-            status(&mut node)?;
+            status::read(&mut node)?;
             let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
         }
-        let status = status(client)?;
+        let status = status::read(client)?;
         // After a write at `quorum`, a read at `local` may still find the old value.
         let default = if status.sites.len() > 1 { Level::Each } else { Level::Quorum };
         Ok(Self {

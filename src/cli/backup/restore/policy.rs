@@ -17,7 +17,7 @@ use peerage_core::api::Mode;
 use super::census::Census;
 use super::siblings::SiblingPolicy;
 use crate::cli::backup::bucket::Settings;
-use crate::cli::backup::plan::Status;
+use crate::cli::backup::status::Status;
 use crate::cli::data::parts::STORED_GROWTH;
 use crate::cli::output::text::counted;
 

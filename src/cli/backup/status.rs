@@ -35,7 +35,7 @@ pub(super) struct Clock {
 }
 
 /// The state of the cluster, if the node that answers is fit for a backup or a restore.
-pub(super) fn status(client: &mut Client) -> Result<Status, Failure> {
+pub(super) fn read(client: &mut Client) -> Result<Status, Failure> {
     let answer = client.call(&Call::read("STATUS"))?;
     let node = answer.text("node").unwrap_or_default();
     if answer.raw("clock").is_none() {
