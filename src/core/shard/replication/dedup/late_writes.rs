@@ -7,8 +7,10 @@
 //! other replicas whether one of them has already applied it.
 
 use super::outcome::OutcomeOp;
+use crate::api::size::Size;
 use crate::api::{Fault, Request};
 use crate::causality::{NodeId, Object};
+use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::shard::calls::latency::TIMEOUT_MS_MIN;
 use crate::shard::calls::{Context, order};
@@ -161,6 +163,15 @@ impl LateWrite {
         if !is_old && !is_done && answered >= needed {
             sometimes!("a late write was applied after no replica reported it");
             return pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
+        }
+        // Its size has made it late, and the answers wait behind other large values.
+        if !is_done
+            && now.ms_since(self.asked) >= REPLICA_TIMEOUT_MS
+            && self.request.left_ms > LATE_MS
+            && Size::of(&self.request.op).is_large()
+        {
+            self.asked = now;
+            return OutcomeOp::begin_for_late_write(cx, origin, self);
         }
         let token = parts(&self.request.op).0.token;
         if is_old {
