@@ -297,7 +297,7 @@ impl Command {
         if let Self::Changes(changes) = self {
             return Some(changes.filter.bucket);
         }
-        self.keys().next().map(|key| key.bucket)
+        self.key().or_else(|| self.keys().next()).map(|key| key.bucket)
     }
 
     /// Every key that it reads or writes.

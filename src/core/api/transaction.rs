@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::access::scope::AccessScope;
 use super::collection::Kind;
@@ -88,7 +89,7 @@ pub(crate) struct Statement {
     /// Its words, one after the other.
     pub(crate) frame: Bytes,
     /// The range of each word in `frame`.
-    pub(crate) marks: Vec<Range<usize>>,
+    pub(crate) marks: SmallVec<[Range<usize>; 4]>,
     /// The script of an EVALSHA or the library of an FCALL, if the coordinator has it.
     pub(crate) script: Option<Bytes>,
 }
@@ -228,7 +229,7 @@ impl Statement {
     pub(crate) fn new(words: impl Iterator<Item = impl AsRef<[u8]>> + Clone) -> Self {
         let bytes = words.clone().map(|word| word.as_ref().len()).sum();
         let (mut frame, mut marks) =
-            (Vec::with_capacity(bytes), Vec::with_capacity(words.size_hint().0));
+            (Vec::with_capacity(bytes), SmallVec::with_capacity(words.size_hint().0));
         for word in words {
             let start = frame.len();
             frame.extend_from_slice(word.as_ref());

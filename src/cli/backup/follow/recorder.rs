@@ -1,6 +1,6 @@
 //! Writes the records of a restore point, and remembers what its chain holds.
 //!
-//! A [`Chain`] changes only by records, so reading the files again after a crash gives the same one.
+//! A [`Chain`] changes only by records, so reading the files after a crash gives the same one.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -21,7 +21,7 @@ pub(super) fn look(
     (arguments, kind): (Arguments<'_>, Kind),
     answer: impl FnOnce(&mut Cursor<'_>) -> Result<Value, Fault>,
 ) -> Outcome {
-    keyspace.open(&arguments.key(1)?, kind, |collection| Ok(answer(collection)?))
+    keyspace.open(&keyspace.key_of(arguments)?, kind, |collection| Ok(answer(collection)?))
 }
 
 /// HLEN, SCARD and ZCARD.

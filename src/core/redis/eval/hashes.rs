@@ -117,7 +117,7 @@ fn set(
     if !arguments.len().is_multiple_of(2) {
         return Err(wrong_number(name));
     }
-    keyspace.open(&arguments.key(1)?, Hash, |hash| {
+    keyspace.open(&keyspace.key_of(arguments)?, Hash, |hash| {
         let mut added = 0;
         for at in (2..arguments.len()).step_by(2) {
             let old = hash.insert(MEMBERS, arguments.at(at), arguments.at(at + 1))?;
@@ -172,7 +172,11 @@ fn add_float(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 
 /// The value of the field that the second argument names.
 fn field(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Option<Bytes>, Refusal> {
-    keyspace.open(&arguments.key(1)?, Hash, |hash| Ok(hash.get(MEMBERS, arguments.at(2))?))
+    keyspace.open(
+        &keyspace.key_of(arguments)?,
+        Hash,
+        |hash| Ok(hash.get(MEMBERS, arguments.at(2))?),
+    )
 }
 
 fn set_field(
@@ -180,7 +184,7 @@ fn set_field(
     arguments: Arguments<'_>,
     value: Bytes,
 ) -> Result<(), Refusal> {
-    keyspace.open(&arguments.key(1)?, Hash, |hash| {
+    keyspace.open(&keyspace.key_of(arguments)?, Hash, |hash| {
         Ok(hash.insert(MEMBERS, arguments.bytes(2), value).map(drop)?)
     })
 }

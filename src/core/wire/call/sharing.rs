@@ -65,7 +65,7 @@ impl Call {
         arguments: Arguments<'_>,
         value_bytes_max: usize,
     ) {
-        let (frame, marks) = (arguments.frame.clone(), arguments.marks.to_vec());
+        let (frame, marks) = (arguments.frame.clone(), arguments.marks.into());
         let statement = Statement { frame, marks, script: None };
         self.original = Some(Box::new(Original { statement, value_bytes_max }));
     }

@@ -25,7 +25,7 @@ use crate::hash::{PartitionId, Token};
 /// The calls that keep their order whatever their keys all lock this token: transactions with a
 /// PUBLISH, and calls in linearizable buckets.
 const SEQUENCE: Token = Token(0);
-/// The most keys that are read without locks, which bounds the cost of adding one.
+/// The most keys that are used without locks, which bounds the cost of adding one.
 const UNLOCKED_KEYS_MAX: usize = 2_048;
 
 /// How a lock is held.
@@ -163,10 +163,14 @@ impl Footprint {
         self.mode
     }
 
+    /// Whether it may use any key.
+    fn is_wide(&self) -> bool {
+        self.tokens.is_empty() || self.unproven.is_some()
+    }
+
     /// The locks that it needs.
     fn locks(&self) -> impl Iterator<Item = (Resource, Mode)> + '_ {
-        let is_wide = self.tokens.is_empty() || self.unproven.is_some();
-        let wide: &[(Resource, Mode)] = match (is_wide, self.mode) {
+        let wide: &[(Resource, Mode)] = match (self.is_wide(), self.mode) {
             (false, Mode::Read | Mode::SerialRead) => &[(Resource::NamedReads, Mode::Read)],
             (false, Mode::SharedWrite | Mode::Write) => &[(Resource::AllKeys, Mode::SharedWrite)],
             (true, Mode::Read | Mode::SerialRead) => &[(Resource::AllKeys, Mode::Read)],
@@ -259,29 +263,44 @@ impl LockTable {
     }
 }
 
-/// The keys of the serial reads that run without locks, in ascending order.
+/// The keys of the serial reads or the writes that run without locks.
 #[derive(Debug, Default)]
-pub(super) struct ReadKeys(Vec<Token>);
+pub(super) struct OpenKeys {
+    /// In ascending order.
+    tokens: Vec<Token>,
+    /// Whether the tokens show all that those calls use.
+    is_complete: bool,
+}
 
-impl ReadKeys {
-    /// Adds the keys of a read, and returns whether all were new. If not, it must be cleared.
+impl OpenKeys {
+    /// Adds the keys of a call, and returns whether it surely shares none with an earlier one.
     pub(super) fn add(&mut self, footprint: &Footprint) -> bool {
-        self.0.len() + footprint.tokens.len() <= UNLOCKED_KEYS_MAX
+        let tokens = &mut self.tokens;
+        self.is_complete = self.is_complete
+            && matches!(footprint.mode, Mode::SerialRead | Mode::Write)
+            && !(footprint.has_script || footprint.is_wide())
+            && tokens.len() + footprint.tokens.len() <= UNLOCKED_KEYS_MAX
             && footprint.tokens.iter().all(|token| {
-                self.0.binary_search(token).map_err(|index| self.0.insert(index, *token)).is_err()
-            })
+                tokens.binary_search(token).map_err(|index| tokens.insert(index, *token)).is_err()
+            });
+        self.is_complete
     }
 
     pub(super) fn remove(&mut self, footprint: &Footprint) {
+        if !self.is_complete {
+            return;
+        }
         for token in &footprint.tokens {
-            if let Ok(index) = self.0.binary_search(token) {
-                self.0.remove(index);
+            if let Ok(index) = self.tokens.binary_search(token) {
+                self.tokens.remove(index);
             }
         }
     }
 
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
+    /// Begins again, when no call is open.
+    pub(super) fn restart(&mut self) {
+        self.tokens.clear();
+        self.is_complete = true;
     }
 }
 

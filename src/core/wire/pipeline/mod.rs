@@ -29,7 +29,7 @@ use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::time::Mono;
 pub use admission::Admitted;
-use locks::{Footprint, LockTable, Mode, ReadKeys};
+use locks::{Footprint, LockTable, Mode, OpenKeys};
 use reads::{Group, Grouping};
 
 /// The memory for each key of a call, in bytes: mostly its request and its reply.
@@ -57,8 +57,8 @@ pub struct Pipeline {
     /// Set while all open calls have this mode and cannot conflict: they take their locks only when
     /// a call of another mode arrives. So lone commands and uniform pipelines pay for no locking.
     unlocked: Option<Mode>,
-    /// Shows that they do not conflict, if they are serial reads.
-    read_keys: ReadKeys,
+    /// Shows that they do not conflict, if their mode shares no key.
+    open_keys: OpenKeys,
     /// The most calls in the next read group.
     group_calls_max: usize,
     /// The size of the ring, from the first script on. Until then no call locks a partition.
@@ -131,7 +131,7 @@ impl Pipeline {
             confined: VecDeque::new(),
             script_limit: runs::ScriptLimit::NONE,
             unlocked: None,
-            read_keys: ReadKeys::default(),
+            open_keys: OpenKeys::default(),
             group_calls_max: reads::FIRST_GROUP_CALLS,
             partitions: None,
             held_bytes: 0,
@@ -385,17 +385,13 @@ impl Pipeline {
 
     /// Requests the locks of a new call. Returns how many of them it must wait for.
     fn lock(&mut self, number: u64, footprint: &Footprint) -> usize {
-        let mut mode = footprint.mode();
-        let mut is_uniform = self.unlocked.is_some_and(|open| open.is_compatible(mode));
-        if mode == Mode::SerialRead && (self.open == 0 || self.unlocked == Some(mode)) {
-            if self.open == 0 {
-                self.read_keys.clear();
-            }
-            is_uniform = self.read_keys.add(footprint);
-            if !is_uniform {
-                mode = Mode::Write;
-            }
+        let mode = footprint.mode();
+        if self.open == 0 {
+            self.open_keys.restart();
         }
+        let is_distinct =
+            (self.open == 0 || self.unlocked == Some(mode)) && self.open_keys.add(footprint);
+        let is_uniform = is_distinct || self.unlocked.is_some_and(|open| open.is_compatible(mode));
         if self.open == 0 || is_uniform || planted(Bug::PipelineUnordered) {
             self.unlocked = Some(mode);
             return 0;
@@ -430,11 +426,8 @@ impl Pipeline {
         entry.call.timeline.ended_at = now;
         let (footprint, is_unknown) = (entry.footprint.take(), entry.is_unknown);
         let footprint = footprint.expect("a call ends once");
-        if self.unlocked == Some(Mode::SerialRead) {
-            self.read_keys.remove(&footprint);
-        }
         if self.unlocked.is_some() {
-            return;
+            return self.open_keys.remove(&footprint);
         }
         if is_unknown {
             for waiter in self.locks.conflicting_waiters(&footprint) {

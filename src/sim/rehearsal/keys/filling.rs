@@ -1,8 +1,8 @@
 //! The commands that create the first keys of a run.
 //!
 //! All contents are digits, so that counters and JSON readers accept them. A key with a TTL gets
-//! one that outlasts the run, because it was measured after its traffic. The largest keys are scaled
-//! down until all fit into a budget.
+//! one that outlasts the run, because it was measured after its traffic. The largest keys are
+//! scaled down until all fit into a budget.
 
 use std::ops::Range;
 use std::sync::Arc;

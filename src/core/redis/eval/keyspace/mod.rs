@@ -158,6 +158,12 @@ impl<'k> Keyspace<'k> {
         }
     }
 
+    /// The first argument as a key. Most runs have only that one, which need not be hashed again.
+    pub(super) fn key_of(&self, arguments: Arguments<'_>) -> Result<Key, Fault> {
+        let is_it = |it: &&Key| it.bytes == arguments.at(1) && it.bucket == arguments.bucket.id();
+        self.keys.keys().next().filter(is_it).map_or_else(|| arguments.key(1), |it| Ok(it.clone()))
+    }
+
     /// Lets it read the pages of collections.
     pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
         self.pages.source = Some(source);

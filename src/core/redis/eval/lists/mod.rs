@@ -94,11 +94,11 @@ pub(in crate::redis) const BLOCKING: &[Command] = &[
 ];
 
 fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    keyspace.open(&arguments.key(1)?, List, |list| Ok(Value::count(list.len(ELEMENTS))))
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| Ok(Value::count(list.len(ELEMENTS))))
 }
 
 fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         if !list.exists() {
             return Ok(Value::Null);
         }
@@ -109,14 +109,14 @@ fn get(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn range(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let indexes = [arguments.integer(2)?, arguments.integer(3)?];
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         let pairs = list.range(ELEMENTS, ranks::between(indexes, list.len(ELEMENTS)))?;
         Ok(bulks(pairs.into_iter().map(|(_, element)| element)))
     })
 }
 
 fn set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         if !list.exists() {
             return Err(error("no such key"));
         }
@@ -129,7 +129,7 @@ fn set(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 
 fn trim(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let indexes = [arguments.integer(2)?, arguments.integer(3)?];
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         let length = list.len(ELEMENTS);
         let kept = ranks::between(indexes, length);
         list.remove_range(ELEMENTS, kept.end..length)?;
@@ -139,7 +139,7 @@ fn trim(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
 }
 
 fn push(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: End) -> Outcome {
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         arguments.bytes_from(2).try_for_each(|element| put(list, end, element))?;
         Ok(Value::count(list.len(ELEMENTS)))
     })
@@ -155,7 +155,7 @@ fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, (end, name): (End,
         return Err(wrong_number(name));
     }
     let count = pop_count(arguments)?;
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         Ok(match count {
             None => Value::optional(take(list, end, 1)?.first()),
             Some(count) if list.exists() => bulks(take(list, end, count)?),

@@ -76,7 +76,8 @@ pub(super) fn positions(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -
         ..Search::new(arguments.at(2), first_match)
     };
     let meter = keyspace.meter();
-    let ranks = keyspace.open(&arguments.key(1)?, List, |list| Ok(search.run(list, &meter)?))?;
+    let ranks =
+        keyspace.open(&keyspace.key_of(arguments)?, List, |list| Ok(search.run(list, &meter)?))?;
     let mut ranks = ranks.into_iter().skip(skipped).map(Value::count);
     Ok(match count {
         None => ranks.next().unwrap_or(Value::Null),
@@ -87,7 +88,7 @@ pub(super) fn positions(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -
 pub(super) fn insert(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let is_after = End::parse(arguments, 2, ["before", "after"])? == End::Back;
     let meter = keyspace.meter();
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         let Some(pivot) = Search::new(arguments.at(3), 1).run(list, &meter)?.pop() else {
             return Ok(Value::Integer(if list.exists() { -1 } else { 0 }));
         };
@@ -98,7 +99,7 @@ pub(super) fn insert(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> O
 
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let (search, meter) = (Search::new(arguments.at(3), arguments.integer(2)?), keyspace.meter());
-    keyspace.open(&arguments.key(1)?, List, |list| {
+    keyspace.open(&keyspace.key_of(arguments)?, List, |list| {
         let ranks = search.from.first(search.run(list, &meter)?);
         // Going backwards leaves the ranks of the other matches as they are.
         for run in ranks.chunk_by(|rank, next| rank + 1 == *next).rev() {

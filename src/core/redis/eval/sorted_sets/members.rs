@@ -86,7 +86,7 @@ pub(super) fn add(
         let score = double::parse_score(arguments.at(index)).ok_or(Rejection::NotAFloat)?;
         given.push((arguments.at(index + 1), score));
     }
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let (mut count, mut new) = (0, None);
         for &(name, score) in &given {
             let old = access::score(set, name)?;
@@ -105,7 +105,7 @@ pub(super) fn add(
 }
 
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let mut removed = 0;
         for name in arguments.bytes_from(2) {
             removed += usize::from(access::remove(set, name)?);
@@ -116,14 +116,14 @@ pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> O
 
 pub(super) fn score(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let meter = keyspace.meter();
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         Ok(reply::optional_score(&meter, access::score(set, arguments.at(2))?)?)
     })
 }
 
 pub(super) fn scores(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let meter = keyspace.meter();
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let score = |index| reply::optional_score(&meter, access::score(set, arguments.at(index))?);
         Ok(Value::Array((2..arguments.len()).map(score).collect::<Result<_, _>>()?))
     })
@@ -138,7 +138,7 @@ pub(super) fn rank(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, from: 
     };
     let (meter, absent) =
         (keyspace.meter(), if has_score { Value::NullArray } else { Value::Null });
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let name = arguments.bytes(2);
         let Some(score) = access::score(set, &name)? else { return Ok(absent) };
         let rank = set.rank(BY_SCORE, &Member { name, score }.pair(BY_SCORE).0)?;

@@ -16,7 +16,7 @@ pub(super) fn pop(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, end: En
         return Err(syntax_error());
     }
     let (count, meter) = (pop_count(arguments)?, keyspace.meter());
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         Ok(match count {
             None => Value::Array(take_one(set, end, &meter)?),
             Some(count) => reply::members(&meter, take(set, end, count)?, true)?,

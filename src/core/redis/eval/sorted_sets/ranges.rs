@@ -153,7 +153,7 @@ pub(super) fn list(
 ) -> Outcome {
     let meter = keyspace.meter();
     let query = Query::parse(arguments, 1, form, &meter)?;
-    let members = keyspace.open(&arguments.key(1)?, SortedSet, |set| query.run(set))?;
+    let members = keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| query.run(set))?;
     Ok(reply::members(&meter, members, query.has_scores)?)
 }
 
@@ -165,7 +165,7 @@ pub(super) fn store(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Ou
 
 pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         Ok(Value::count(bounds.find(set, End::Front)?.1.len()))
     })
 }
@@ -173,7 +173,7 @@ pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: B
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
     let may_leave_names = keyspace.feature_level() >= STALE_NAMES_LEVEL;
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let (tree, ranks) = bounds.find(set, End::Front)?;
         if may_leave_names {
             access::drop_range(set, tree, ranks.clone())?;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use smallvec::{Array, SmallVec};
 
 use crate::causality::NodeId;
 use crate::shard::Ballot;
@@ -302,6 +303,20 @@ impl<T: Field> Field for Option<T> {
 impl<T: Field> Field for Vec<T> {
     fn put(&self, out: &mut Encoder) {
         out.list(self);
+    }
+
+    #[inline]
+    fn take(input: &mut Decoder<'_>) -> Self {
+        let count = input.take();
+        let mut elements = Self::with_capacity(RESERVED_MAX.min(count));
+        input.repeat(count, |input| elements.push(input.take()));
+        elements
+    }
+}
+
+impl<A: Array<Item: Field>> Field for SmallVec<A> {
+    fn put(&self, out: &mut Encoder) {
+        out.list(self.as_slice());
     }
 
     #[inline]

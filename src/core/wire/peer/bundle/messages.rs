@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::fields::{Decoder, Encoder, Field};
 use crate::api::transaction::{Statement, Transaction};
 use crate::api::{Command, Reply, RequestId, Written};
-use crate::causality::{Actor, Dot, Dots, Entry, Object, VersionVector};
+use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
@@ -284,18 +284,6 @@ impl Field for Key {
         let mark = u64::from_le_bytes(input.array());
         input.require(mark.trailing_zeros() >= 2);
         Self { token, bucket, bytes, mark }
-    }
-}
-
-impl Field for Dots {
-    fn put(&self, out: &mut Encoder) {
-        out.list(self);
-    }
-
-    fn take(input: &mut Decoder<'_>) -> Self {
-        let (count, mut dots) = (input.take(), Self::new());
-        input.repeat(count, |input| dots.push(input.take()));
-        dots
     }
 }
 

@@ -79,7 +79,7 @@ fn add(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
             score: point_at(arguments, index)?.score(),
         });
     }
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let mut count = 0;
         for member in members {
             let old = access::score(set, &member.name)?;
@@ -121,7 +121,7 @@ fn points(
     arguments: Arguments<'_>,
 ) -> Result<Vec<Option<Point>>, Refusal> {
     keyspace.meter().spend(POINT_STEPS * arguments.len() as u64)?;
-    keyspace.open(&arguments.key(1)?, SortedSet, |set| {
+    keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         arguments.bytes_from(2).map(|name| Ok(access::score(set, &name)?.map(Point::of))).collect()
     })
 }
