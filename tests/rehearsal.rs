@@ -445,16 +445,10 @@ db1 q list 1 1 no
 #[test]
 fn recordings_of_several_servers_merge_by_time() {
     let of = |pushes: &[(u64, &str)]| {
-        let line = |(second, value): &(u64, &str)| format!("160000000{second}.000000 [0 a:1] "RPUSH" "q" "{value}"");
-        format!(
-            "OK
-{}
-",
-            pushes.iter().map(line).collect::<Vec<_>>().join(
-                "
-"
-            )
-        )
+        let line = |(second, value): &(u64, &str)| {
+            format!(r#"160000000{second}.000000 [0 a:1] "RPUSH" "q" "{value}""#)
+        };
+        format!("OK\n{}\n", pushes.iter().map(line).collect::<Vec<_>>().join("\n"))
     };
     // The clock of the first server is set back before `e`.
     let (one, other) = (of(&[(2, "b"), (4, "d"), (0, "e")]), of(&[(1, "a"), (3, "c")]));
