@@ -361,21 +361,15 @@ fn a_log_write_takes_one_round_trip_at_the_leader_and_two_elsewhere() {
 fn oversized_lines_are_refused() {
     let recording = format!("1600000000.000001 [0 a:1] {}\n", "\"\" ".repeat(1_100_000));
     assert!(sim(2, "run", "", Some(&recording)).contains("t.txt:1: a command may have at most"));
-    for list in ["1,".repeat(2_000_000), "{a.b=a},".repeat(200_000)] {
+    for list in ["1,".repeat(2_000_000), "{a.b=''''a''''},".repeat(200_000)] {
         let text = sim(2, "run", &format!("a = [{list}]"), None);
         assert!(text.contains("s.toml:3: the scenario has too many values"), "{text}");
     }
     assert!(sim(2, "run", &format!("{} = 1", "a".repeat(1_000_000)), None).len() < 3_000);
     // Strings and comments are no tables.
     let dots = ".".repeat(500_000);
-    let step = format!(r#"{{at = '0s', command = "ECHO "{dots}""}}"#);
-    let seen = run(
-        &format!(
-            "duration = '1s' # {dots}
-step = [{step}]"
-        ),
-        None,
-    );
+    let step = format!(r#"{{at = '0s', command = "ECHO \"{dots}\""}}"#);
+    let seen = run(&format!("duration = '1s' # {dots}\nstep = [{step}]"), None);
     assert_eq!(seen["clients"]["total"]["ok"], 1);
 }
 
@@ -397,16 +391,12 @@ fn an_existing_hash_stops_expire_and_a_missing_one_is_named() {
 "#,
     );
     let cut = format!(
-        "{TWO_SITES}duration = '9s'
-         step = [{{at = '1s', do = 'partition', groups = [['eu'], ['us']]}}]
-"
+        "{TWO_SITES}duration = '9s'\n\
+         step = [{{at = '1s', do = 'partition', groups = [['eu'], ['us']]}}]\n"
     );
     assert!(sim(0, "run", &cut, recording).contains("at the start: 3 (gone, miss, session)"));
-    let (_file, keys) = saved(
-        "default session hash 2 30 yes
-default gone none 0 0 no
-default miss none 0 0 no",
-    );
+    let (_file, keys) =
+        saved("default session hash 2 30 yes\ndefault gone none 0 0 no\ndefault miss none 0 0 no");
     let seen = &run(&format!("{cut}traffic.keys = {keys}"), recording)["clients"];
     assert_eq!(column(&seen["requests"], "node"), json!(["n3", "n3", "n2", "n2"]));
     assert_eq!(column(&seen["outages"], "command"), json!(["EXPIRE"]));
@@ -419,11 +409,7 @@ fn keys_that_cannot_be_created_as_listed_are_reported() {
 bucket = [{name = 'db1', convergent = true}]
 step = [{at = '0s', command = 'STRLEN huge', reply = 1048576}]
 traffic.keys = ";
-    let (_file, keys) = saved(
-        "default huge string 1 99999999999 no
-db1 q list 1 1 no
-",
-    );
+    let (_file, keys) = saved("default huge string 1 99999999999 no\r\ndb1 q list 1 1 no\r\n");
     let text = sim(0, "run", &format!("{scenario}{keys}"), None);
     assert!(text.contains("scaled down") && text.contains("keys that failed: 1"), "{text}");
     for (line, expected) in [
@@ -433,10 +419,7 @@ db1 q list 1 1 no
         ("other k hash 1 1 no", "no bucket"),
         ("default a hash 1 1 no", "listed twice"),
     ] {
-        let (_file, keys) = saved(&format!(
-            "default a set 1 1 no
-{line}"
-        ));
+        let (_file, keys) = saved(&format!("default a set 1 1 no\n{line}"));
         let text = sim(2, "run", &format!("{scenario}{keys}"), None);
         assert!(text.contains(":2: ") && text.contains(expected), "{line}: {text}");
     }
@@ -452,22 +435,9 @@ fn recordings_of_several_servers_merge_by_time() {
     };
     // The clock of the first server is set back before `e`.
     let (one, other) = (of(&[(2, "b"), (4, "d"), (0, "e")]), of(&[(1, "a"), (3, "c")]));
-    let files = [
-        saved(&one),
-        saved(
-            "OK
-",
-        ),
-        saved(&other),
-    ];
+    let files = [saved(&one), saved("OK\n"), saved(&other)];
     let paths = files.each_ref().map(|it| it.1.as_str()).join(", ");
-    let listed = run(
-        &format!(
-            "duration = '1s'
-traffic.file = [{paths}]"
-        ),
-        None,
-    );
+    let listed = run(&format!("duration = '1s'\ntraffic.file = [{paths}]"), None);
     assert_eq!(listed["clients"]["values"][0]["values"][0], r#"["a","b","c","d","e"]"#);
     assert_eq!(run("duration = '1s'", Some(&format!("{one}{other}"))), listed);
     let words = format!("run -o json --traffic={}", files[0].0.path().display());
@@ -486,22 +456,10 @@ fn every_report_has_the_same_counts_and_an_aborted_exec_is_no_success() {
     for (steps, sent, ok, ending) in
         [(redis, 4, 2, "1 error, 1 aborted"), (typed, 1, 1, "0 errors")]
     {
-        let (scenario, file) = (
-            format!(
-                "duration = '3s'
-step = [{steps}]"
-            ),
-            saved("").0,
-        );
+        let (scenario, file) = (format!("duration = '3s'\nstep = [{steps}]"), saved("").0);
         let text = sim(0, &format!("run --json {}", file.path().display()), &scenario, None);
         assert!(text.contains(&format!(" {sent} operation")), "{text}");
-        assert!(
-            text.contains(&format!(
-                "{ok} ok, 0 refused, 0 unknown, {ending}
-"
-            )),
-            "{text}"
-        );
+        assert!(text.contains(&format!("{ok} ok, 0 refused, 0 unknown, {ending}\n")), "{text}");
         assert_eq!(run(&scenario, None)["operations"], sent);
         let page: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
         for pair in [json!(["operations", sent]), json!(["ok", ok]), json!(["refused", 0])] {
