@@ -113,7 +113,7 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
             _ if !held.waits.is_empty() => cx.held.queue.push(held),
             // A crash must not take back the vote that has ended a guard.
             HeldRequest::Ack(call, put) => {
-                cx.ack(put.max(cx.partitions.newest), held.from, call, None)
+                cx.ack(put.max(cx.partitions.newest), held.from, call, None);
             }
             HeldRequest::Read(mut read) => {
                 read.set_left_ms(remaining_ms_floor(now, held.until));

@@ -65,7 +65,7 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
         }
         Body::Append(append) if append.lags.is_none() => put_append(append, None, out.put(&APPEND)),
         Body::Offer(append, basis) if append.lags.is_none() => {
-            put_append(append, Some(basis), out.put(&APPEND))
+            put_append(append, Some(basis), out.put(&APPEND));
         }
         Body::Guarded(number, it) if it.append.lags.is_none() && it.omitted.is_empty() => {
             put_append(&it.append, it.basis.as_deref(), out.put(&GUARDED).put(number));

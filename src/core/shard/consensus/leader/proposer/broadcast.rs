@@ -213,7 +213,7 @@ impl Broadcaster {
                     (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
                     (Some(offer), None) => offer.send(env, node, append),
                     (None, Some(entry)) => {
-                        env.send(node, Body::Abridged(entry.message(append, None)))
+                        env.send(node, Body::Abridged(entry.message(append, None)));
                     }
                     (None, None)
                         if let Some(id) = round.guard_of_read()
