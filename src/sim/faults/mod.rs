@@ -133,13 +133,8 @@ impl World {
 
     /// Returns whether the fault has taken effect. One that is only armed is counted when it does.
     pub(super) fn on_fault(&mut self, fault: Fault) -> bool {
-        self.env.trace.note(
-            self.env.now_us,
-            None,
-            "fault",
-            format!("{fault:?}").as_bytes(),
-            || format!("{fault:?}"),
-        );
+        let text = format!("{fault:?}");
+        self.env.trace.note(self.env.now_us, None, "fault", text.as_bytes(), || text.clone());
         self.env.trace.explain(|| payload::fault(&fault));
         // A reload harms nothing, so the watches over earlier faults go on.
         if let Fault::Node(place, NodeFault::Ring(step @ RingStep::Reload(..))) = fault {

@@ -87,10 +87,10 @@ impl Workload {
         let mut series = vec![self.operation(form, commands), read(other), read(third)];
         match self.random.random_range(0..8) {
             0..3 if round.is_linearizable => {
-                series[1] = self.operation(Form::Plain, vec![round.read(MOVED)])
+                series[1] = self.operation(Form::Plain, vec![round.read(MOVED)]);
             }
             3 if round.is_linearizable => {
-                series[2] = self.operation(Form::Single, vec![format!("DEL {MOVED}")])
+                series[2] = self.operation(Form::Single, vec![format!("DEL {MOVED}")]);
             }
             // A transaction that sees this write must also see the one before it.
             0 if has_batches => series[1].commands = vec![self.set(other)],
