@@ -99,7 +99,9 @@ impl Connection {
         };
         let (Some(words), Some(counters)) = (words, &self.counters) else { return };
         let bucket = call.requests().first().and_then(|request| request.op.bucket());
-        let bucket = bucket.unwrap_or(self.session.bucket);
+        // A Redis command belongs to the selected database, whichever buckets it reaches.
+        let is_resp = matches!(self.codec, Codec::Resp(_));
+        let bucket = bucket.filter(|_| !is_resp).unwrap_or(self.session.bucket);
         let database = (0..).zip(databases()).find(|(_, id)| **id == bucket);
         let database = database.map_or(bucket.0, |(number, _)| number);
         let addr = self.remote.map_or_else(|| String::from("?:0"), |addr| addr.to_string());
