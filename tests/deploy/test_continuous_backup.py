@@ -7,6 +7,7 @@ import json
 import random
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from harness import PEERAGE, cli, run, wait_for
 from harness.case import Case
@@ -194,3 +195,20 @@ class ContinuousBackup(Case):
         text = metrics.read_text()
         self.assertIn(f"peerage_backup_timestamp_seconds {point['time_ms'] // 1000}\n", text)
         self.assertEqual(run("promtool", "check", "metrics", input=text), "")
+
+    def test_it_writes_nothing_to_a_cluster_that_is_busy(self):
+        self.source, *others = self.cluster(3, *SMALL)
+        for node in (self.source, *others):
+            self.addCleanup(node.kill)
+        cursor = self.source.ask("CHANGES")["cursor"]
+        with ThreadPoolExecutor(1) as pool:
+            points = pool.submit(lambda: [self.add_point() for _ in range(2)])
+            while not points.done():
+                others[0].ask(
+                    "BULK_SET",
+                    bucket="db1",
+                    items=[{"key": f"k{it}", "value": "v"} for it in range(40)],
+                )
+        self.assertEqual([it["kind"] for it in points.result()], ["full", "increment"])
+        events = self.source.ask("CHANGES", cursor=cursor)["events"]
+        self.assertEqual([it for it in events if it["event"] != "reset"], [])
