@@ -148,15 +148,16 @@ class RestoreToTime(Case):
 
     def next_time(self, writers):
         """A time whose restore point has something new from every writer."""
-        began_ms = now_ms()
+
+        def newest_ms():
+            return max((it["started_ms"] for it in self.points()), default=0)
+
+        former_ms = newest_ms()
 
         def is_covered():
             self.assertIsNone(self.backup.poll(), "the backup has ended")
-            point_ms = max((it["started_ms"] for it in self.points()), default=0)
-            return all(
-                any(began_ms < sent and acked < point_ms for sent, acked, _ in writer.history)
-                for writer in writers
-            )
+            point_ms = newest_ms()
+            return all(any(former_ms < it[1] < point_ms for it in w.history[2:]) for w in writers)
 
         wait_for("a restore point", is_covered, 120)
         return now_ms()
@@ -203,10 +204,10 @@ class RestoreToTime(Case):
             times = [self.next_time(writers) for _ in range(3)]
             # The backup is connected to this node.
             nodes[0].kill()
-            times += [self.next_time(writers) for _ in range(3)]
+            times += [self.next_time(writers) for _ in range(4)]
             self.kill_backup()
             self.follow()
-            times += [self.next_time(writers) for _ in range(4)]
+            times += [self.next_time(writers) for _ in range(3)]
             for writer in writers:
                 stop(writer)
             self.kill_backup()
