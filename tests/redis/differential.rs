@@ -101,8 +101,13 @@ fn a_monitor_sees_the_commands_that_it_does_in_redis() {
 fn monitored(monitor: &mut Resp) -> Vec<String> {
     let lines = std::iter::repeat_with(|| text(&monitor.reply()));
     let shown = |line: String| {
-        let (origin, words) = line.split_once("] ").unwrap();
-        let (database, client) = origin.split_once('[').unwrap().1.split_once(' ').unwrap();
+        let (origin, words) = line.split_once("] ").expect("a line of MONITOR");
+        let (database, client) = origin
+            .split_once('[')
+            .expect("a line of MONITOR")
+            .1
+            .split_once(' ')
+            .expect("a line of MONITOR");
         (client != "lua").then(|| format!("{database} {words}"))
     };
     lines.take_while(|line| !line.ends_with("\"the-end\"")).filter_map(shown).collect()
