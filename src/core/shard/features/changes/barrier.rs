@@ -2,6 +2,9 @@
 //!
 //! A feed reads one replica of each partition, which may be behind. So a consumer first collects
 //! the clocks of a majority, and then reads until its cursor includes them.
+//!
+//! A replica whose disk hangs can neither send nor serve its last writes, so its clock counts only
+//! if the others are no majority.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use crate::api::{FUNCTIONS_BUCKET, databases};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
-use crate::shard::replica::Duty;
+use crate::shard::replica::{Condition, Duty};
 
 /// The events of each partition that a feed must deliver.
 #[derive(Debug, Default)]
@@ -25,13 +28,21 @@ pub struct FeedBarrier {
 
 #[derive(Debug, Default)]
 struct Required {
-    events: PartitionClock,
-    reports: usize,
+    all: Joined,
+    /// Without the replicas whose disks hang.
+    healthy: Joined,
     replicas: usize,
 }
 
+/// The events of the cut and of some replicas.
+#[derive(Debug, Default)]
+struct Joined {
+    events: PartitionClock,
+    reports: usize,
+}
+
 /// The answer of one shard.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Report {
     /// Keeps equal reports apart, because a broadcast collects a set.
     node: Option<NodeId>,
@@ -41,6 +52,7 @@ struct Report {
     cut: Vec<(PartitionId, Dot)>,
     /// The buckets of which it has no key, although it has applied those writes.
     empty: Vec<BucketId>,
+    is_stalled: bool,
 }
 
 impl FeedBarrier {
@@ -61,7 +73,8 @@ impl FeedBarrier {
         empty.retain(|&bucket| {
             has_cut && cx.partitions.iter().all(|it| cx.table.count(it.id(), bucket) == 0)
         });
-        Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty }.encode()
+        let is_stalled = cx.is(Condition::Stalled);
+        Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty, is_stalled }.encode()
     }
 
     /// Adds the report of a shard; `None` if it is malformed.
@@ -70,12 +83,16 @@ impl FeedBarrier {
             postcard::from_bytes(report.strip_prefix(&[Self::REPORT_TAG])?).ok()?;
         for (id, replicas, clock) in report.clocks {
             let required = self.partitions.entry(id).or_default();
-            required.events.join(&clock);
-            required.reports += 1;
+            required.all.add_report(&clock);
+            if !report.is_stalled {
+                required.healthy.add_report(&clock);
+            }
             required.replicas = required.replicas.max(replicas);
         }
         for (id, last) in report.cut {
-            self.partitions.entry(id).or_default().events.add_part(last.actor, last.seq, &[]);
+            let required = self.partitions.entry(id).or_default();
+            required.all.events.add_part(last.actor, last.seq, &[]);
+            required.healthy.events.add_part(last.actor, last.seq, &[]);
         }
         let empty = self.empty.get_or_insert_with(|| report.empty.clone());
         empty.retain(|bucket| report.empty.contains(bucket));
@@ -89,7 +106,7 @@ impl FeedBarrier {
 
     /// Whether a majority of each of so many partitions has reported.
     pub fn is_complete(&self, partitions: u16) -> bool {
-        let has_majority = |it: &Required| 2 * it.reports > it.replicas;
+        let has_majority = |it: &Required| 2 * it.all.reports > it.replicas;
         (0..partitions).all(|id| self.partitions.get(&PartitionId(id)).is_some_and(has_majority))
     }
 
@@ -101,8 +118,22 @@ impl FeedBarrier {
         (first..=u16::MAX).zip(positions).all(|(id, position)| {
             let required = self.partitions.get(&PartitionId(id));
             position.scan.is_none()
-                && required.is_some_and(|it| position.reported.includes(&it.events))
+                && required.is_some_and(|it| position.reported.includes(it.events()))
         })
+    }
+}
+
+impl Required {
+    fn events(&self) -> &PartitionClock {
+        let has_majority = 2 * self.healthy.reports > self.replicas;
+        if has_majority { &self.healthy.events } else { &self.all.events }
+    }
+}
+
+impl Joined {
+    fn add_report(&mut self, clock: &PartitionClock) {
+        self.events.join(clock);
+        self.reports += 1;
     }
 }
 
@@ -139,13 +170,20 @@ mod tests {
             [(5, 0, 5, false), (3, 0, 5, true), (3, 7, 7, true)]
         {
             let cut = vec![(id, Dot { actor, seq: last })];
-            let report =
-                Report { node: None, clocks: vec![(id, 3, upto(held))], cut, empty: Vec::new() };
+            let report = Report { clocks: vec![(id, 3, upto(held))], cut, ..Report::default() };
             barrier.add(&report.encode()).unwrap();
             assert_eq!(barrier.is_complete(1), is_complete);
             assert!(barrier.is_passed_by(&cursor(needed, None)));
             assert!(!barrier.is_passed_by(&cursor(needed - 1, None)));
             assert!(!barrier.is_passed_by(&cursor(needed, Some(Token(1)))));
+        }
+        // A stalled replica counts until the others are a majority.
+        let mut barrier = FeedBarrier::default();
+        for (held, is_stalled, needed) in [(9, true, 9), (5, false, 9), (3, false, 5)] {
+            let clocks = vec![(id, 3, upto(held))];
+            barrier.add(&Report { clocks, is_stalled, ..Report::default() }.encode()).unwrap();
+            assert!(barrier.is_passed_by(&cursor(needed, None)));
+            assert!(!barrier.is_passed_by(&cursor(needed - 1, None)));
         }
     }
 }
