@@ -109,12 +109,17 @@ class Writer:
     def write(self, commands, step=None):
         """Sends one command, or all as the transaction of a step."""
         commands = [(name, self.prefix + key, *map(str, rest)) for name, key, *rest in commands]
-        requests = [("KV.ID", request_id()), *commands]
-        if step:
-            keys = [command[1] for command in commands]
-            requests = [("EVAL", TRANSACTION, len(keys), *keys, step, json.dumps(commands))]
+        keys, name = [command[1] for command in commands], request_id()
+        marks = iter([["FIRST"]])
+
+        def send(redis):
+            if step:
+                redis.call("EVAL", TRANSACTION, len(keys), *keys, step, json.dumps(commands))
+            else:
+                redis.pipeline([("KV.ID", name, *next(marks, [])), *commands])
+
         sent_ms, state = now_ms(), dict(self.history[-1][2])
-        retry(self.node, self.database, lambda redis: redis.pipeline(requests))
+        retry(self.node, self.database, send)
         for command in commands:
             apply(state, *command)
         self.history.append((sent_ms, now_ms(), state))
