@@ -175,10 +175,12 @@ impl Capture<'_> {
             }
             if answer.claim("caught_up") {
                 // The only replica with one of the writes may have failed since.
-                if waits_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE {
+                let waited = waits_since.get_or_insert_with(Instant::now).elapsed();
+                if waited > PATIENCE {
                     return Err(Stop::SnapshotLost);
                 }
-                self.client.pause(PAUSE);
+                // Each poll records the busy keys again, so a long wait needs fewer of them.
+                self.client.pause((waited / 2).clamp(PAUSE, PATIENCE / 10));
             } else if keys == 0 {
                 self.client.pause(PAUSE / 10);
             }
