@@ -127,12 +127,7 @@ class RedisPy(unittest.TestCase):
             pipe.hgetall("{u}name").smembers("{u}tags")
             self.assertEqual(pipe.execute(), [1, 1, {b"f": b"v"}, {b"t"}])
             pipe = client.pipeline().incr("a").incr("b")
-            if "primary-secondary" in os.environ.get("PEERAGE_OPTIONS", ""):
-                self.assertEqual(pipe.execute(), [2, 3])
-            else:
-                with self.assertRaisesRegex(redis.ResponseError, "tag"):
-                    pipe.execute()
-                self.assertEqual(client.mget("a", "b"), [b"1", b"2"])
+            self.assertEqual(pipe.execute(), [2, 3])
 
     def test_watch_retries_until_every_update_counts(self):
         def add_one(pipe):
