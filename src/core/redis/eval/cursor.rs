@@ -199,7 +199,7 @@ impl Cursor<'_> {
     /// What a pair may have beside the longest element: its score, or the other fields of an entry.
     fn framing_bytes(&self) -> u64 {
         if self.trees.kind() == Kind::SortedSet {
-            size_of::<f64>() as u64
+            size_of::<u64>() as u64
         } else if self.trees.kind() == Kind::Stream {
             self.part_bytes_max / 256
         } else {
