@@ -179,7 +179,7 @@ impl RingView<'_> {
                     .copied()
                     .filter(|&node| node != dead && !layout.is_given_up(node))
                     .partition(|&node| {
-                        self.has_just_restarted(node)
+                        self.has_just_started(node)
                             || self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
                     });
                 if group.contains(&dead) && whole.len() < meets_every_majority(group.len()) {
@@ -190,7 +190,7 @@ impl RingView<'_> {
         if waiting.is_empty() {
             return Ok(());
         }
-        if let Some(node) = waiting.iter().find(|&&node| self.has_just_restarted(node)) {
+        if let Some(node) = waiting.iter().find(|&&node| self.has_just_started(node)) {
             let name = &layout.roles[node].name;
             let text = format!("{name} is starting, and may have lost data; wait a moment");
             return Err(Refusal::new(CODE_NO_CLUSTER, text));

@@ -38,14 +38,14 @@ impl<'a> RingView<'a> {
         if node == self.cx.me { self.gossip.own_room } else { self.report_of(node)?.room }
     }
 
-    /// Whether a peer has restarted, and has yet to say whether it found all of its data.
-    pub(super) fn has_just_restarted(&self, node: NodeId) -> bool {
+    /// Whether a peer has started, and has yet to say whether it found all of its data.
+    pub(super) fn has_just_started(&self, node: NodeId) -> bool {
         let Some(peer) = self.cx.links.peer(node).filter(|_| self.cx.is_up(node)) else {
             return false;
         };
         let has_reported = self.report_of(node).is_some()
             && self.gossip.facts.member_version(node).generation >= peer.hello.generation;
-        peer.hello.generation > 1 && (!has_reported || self.rollback.is_checking_at(node))
+        !has_reported || self.rollback.is_checking_at(node)
     }
 
     /// Whether a replica answers, and is not rebuilding the partition.

@@ -1,7 +1,7 @@
 //! Sites in the control plane alone: founding, adding and removing them, and what is refused.
 
 use super::membership::bootstrapped;
-use super::ring::{plan, refusal_of, refused, run, settle, status};
+use super::ring::{plan, refusal_of, refused, report, run, settle, status};
 use super::world::{World, settings};
 use crate::cluster::ring::{self, Command};
 use crate::cluster::{Phase, RollbackStatus, qualified_zone};
@@ -155,6 +155,7 @@ fn one_of_three_sites_is_not_needed_for_the_log() {
 #[test]
 fn the_majority_of_a_site_is_not_given_up_without_force() {
     let mut world = two_sites();
+    report(&mut world, 0..6);
     kill(&mut world, 4..6);
     run(&mut world, 0, Command::Remove("n5".into())).unwrap();
     assert_eq!(refused(&mut world, 0, Command::Remove("n4".into())), ring::CODE_LAST_COPY);
