@@ -2,7 +2,7 @@
 
 use crate::cases::{replies, text};
 use crate::commands::agrees;
-use crate::common::Resp;
+use crate::common::{Node, Resp};
 use crate::reference::Reference;
 use crate::{cluster, command, pipeline};
 
@@ -61,6 +61,17 @@ fn every_type_travels_from_redis_and_back() {
         }
         assert_eq!(ours.say("XREVRANGE stream + -"), redis.say("XREVRANGE stream + -"));
     }
+}
+
+#[test]
+fn the_longest_string_is_restored() {
+    let nodes = Node::cluster(1, &["--value-bytes-max", "100000"]);
+    let (mut client, value) = (nodes[0].resp(), "x".repeat(100_000));
+    assert_eq!(replies(&mut client, &format!("SET k {value}")), "OK");
+    assert_eq!(client.say("DUMP k").bytes().len(), 100_016);
+    copy("k", &mut nodes[0].resp(), &mut client);
+    assert_eq!(replies(&mut client, "GET k"), value);
+    assert_eq!(replies(&mut client, &format!("HSET h f {value}x")), "ERR");
 }
 
 #[test]

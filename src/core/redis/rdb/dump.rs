@@ -15,6 +15,8 @@ use crate::redis::{Refusal, aborted, error, whole};
 
 /// The last encoding whose memory [`Text`] bounds. Later ones have templates or metadata.
 const ENCODING_MAX: u8 = 27;
+/// What a payload adds to a long string: its encoding, its length, a version and a checksum.
+pub(crate) const FRAMING_BYTES: usize = 1 + 5 + 2 + 8;
 
 /// The value in a payload.
 #[derive(Debug)]

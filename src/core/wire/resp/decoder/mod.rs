@@ -25,6 +25,7 @@ use crate::limits::{
 };
 use crate::redis::Arguments;
 use crate::redis::pubsub::{Change, Delivery, Topic};
+use crate::redis::rdb::dump;
 use crate::time::Mono;
 use crate::wire::call::{Call, Replies};
 use crate::wire::{Facts, check, sniff};
@@ -405,7 +406,7 @@ impl Decoder {
         self.position = end;
         self.command_bytes = self.command_bytes.saturating_add(length);
         if self.refused.is_none() {
-            self.refused = self.over_limit(length);
+            self.refused = self.over_limit(length, buffer);
         }
         if self.refused.is_some() {
             buffer.advance(self.position);
@@ -418,9 +419,19 @@ impl Decoder {
         Step::Advanced
     }
 
+    /// Whether the next argument is the payload of a RESTORE, and fits without its framing.
+    #[cold]
+    fn fits_as_payload(&self, length: usize, buffer: &[u8]) -> bool {
+        let [name, _, _] = self.marks.as_slice() else { return false };
+        buffer[name.clone()].eq_ignore_ascii_case(b"RESTORE")
+            && length.saturating_sub(dump::FRAMING_BYTES) <= self.value_bytes_max
+    }
+
     /// The error for an argument of this length, if it exceeds a limit.
-    fn over_limit(&self, length: usize) -> Option<Fault> {
-        if length > self.value_bytes_max.max(RESP_NAMES_BYTES_MAX) {
+    fn over_limit(&self, length: usize, buffer: &[u8]) -> Option<Fault> {
+        if length > self.value_bytes_max.max(RESP_NAMES_BYTES_MAX)
+            && !self.fits_as_payload(length, buffer)
+        {
             let max = check::length(self.value_bytes_max);
             return Some(Fault::ValueTooLarge { bytes: check::length(length), max });
         }
