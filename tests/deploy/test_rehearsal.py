@@ -129,6 +129,18 @@ class Record(Case):
         self.assertEqual(seen["values"][0]["values"], ["private"])
         self.assertIn("the recording of n2 broke off", str(seen["notes"]))
 
+    def test_a_replay_starts_with_the_functions_that_were_loaded_earlier(self):
+        [node], file = self.form([self.node("library")]), self.folder / "functions.toml"
+        client = self.enterContext(node.connect())
+        for name in ("one", "three"):
+            source = f"""redis.register_function('{name}', function() return #"{name}" end)"""
+            client.call("FUNCTION", "LOAD", f"#!lua name={name}\n{source}")
+        with self.recording(node, file):
+            client.call("FCALL", "one", 1, "k")
+            client.call("FCALL", "three", 1, "k")
+        seen = [(it["command"], it["reply"]) for it in self.replay(file)["requests"]]
+        self.assertEqual(seen, [("FCALL", "3"), ("FCALL", "5")])
+
     def test_the_output_of_redis_cli_for_a_node_replays(self):
         [node], file = self.form([self.node("alone")]), self.folder / "monitor.txt"
         command = ["redis-cli", "-p", str(node.port), "monitor"]

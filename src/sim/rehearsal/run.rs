@@ -58,12 +58,14 @@ fn prepare(world: &mut World, Rehearsal { cluster, workload, .. }: &Rehearsal) {
     }
 }
 
-/// Writes the keys that exist at the start. No report counts these requests.
+/// Writes the keys and libraries that exist at the start. No report counts these requests.
 fn create_keys(world: &mut World, workload: &Arc<Workload>, via: &[Place]) {
-    if !workload.keys.iter().any(KeyShape::exists) {
+    if workload.libraries.is_empty() && !workload.keys.iter().any(KeyShape::exists) {
         return;
     }
-    let filling = Arc::new(filling::workload(&workload.keys, via));
+    let mut filling = filling::workload(&workload.keys, via);
+    filling::add_libraries(&mut filling, &workload.libraries, via);
+    let filling = Arc::new(filling);
     world.clients.redis.begin_workload(&filling);
     world.env.schedule(0, SimEvent::Client { client: world.clients.redis.first });
     world.wait_long(BACKLOG_US_MAX, |world| world.clients.redis.left == 0);

@@ -26,6 +26,8 @@ pub(crate) struct Workload {
     bytes: usize,
     /// What is known about keys at the start.
     pub(super) keys: Vec<KeyShape>,
+    /// The commands that load the libraries of functions which exist at the start.
+    pub(super) libraries: Vec<Words>,
     /// What a reader of the results should know about how the workload came about.
     pub(crate) notes: Vec<String>,
 }

@@ -65,7 +65,7 @@ policies. It has no address, secret, key or value.
 --record needs the admin role. Beside mine.toml it writes mine.traffic, with the commands that all
 nodes received, and mine.keys, with the types and sizes of their keys. Values, members, messages and
 the text arguments of scripts are masked. Keys, fields, channels, patterns, scores, coordinates,
-scripts and other numbers are not. A recording ends early at 200,000 commands or 32 MiB.
+scripts, functions and other numbers are not. A recording ends early at 200,000 commands or 32 MiB.
 
 Examples:
   peerage sim init --addr 127.0.0.1:6379 mine.toml

@@ -9,7 +9,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::{Instant, timeout};
 
 use crate::cli::failure::Failure;
-use crate::cli::import::remote::{Login, Server};
+use crate::cli::import::remote::{Login, Reply, Server};
 use crate::cli::output::text::counted;
 use crate::cli::serve::{self, StopSignals};
 
@@ -48,6 +48,12 @@ pub(super) fn record(
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     let mut recording = Recording::new((!keeps_values).then_some(secret));
     let (mut monitors, mut warnings) = (Vec::new(), Vec::new());
+    // This comes first, so that no monitor shows it.
+    if let Some(addr) = members.iter().find_map(|it| it.1.as_deref())
+        && let Err(error) = add_libraries(&mut recording, addr, login)
+    {
+        warnings.push(format!("the libraries of functions were not recorded: {error}"));
+    }
     for (name, addr) in members {
         let Some(addr) = addr else {
             warnings.push(format!("{name} could not be reached, and was not recorded"));
@@ -91,6 +97,17 @@ pub(super) fn record(
         recording.warn(&warning);
     }
     Ok(recording)
+}
+
+fn add_libraries(recording: &mut Recording, addr: &str, login: &Login) -> io::Result<()> {
+    let mut server = Server::open(addr, login)?;
+    for library in server.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?.array()? {
+        let fields = library.array()?;
+        if let Some(Reply::Text(source)) = Reply::field(&fields, "library_code") {
+            recording.add_library(source);
+        }
+    }
+    Ok(())
 }
 
 impl Monitor {

@@ -1,4 +1,4 @@
-//! The commands that create the first keys of a run.
+//! The commands that create the first keys and libraries of a run.
 //!
 //! All contents are digits, so that counters and JSON readers accept them. A key with a TTL gets
 //! one that outlasts the run, because it was measured after its traffic. The largest keys are
@@ -46,6 +46,21 @@ pub(in crate::rehearsal) fn workload(shapes: &[KeyShape], via: &[Place]) -> Work
         workload.notes.push(format!("large keys, scaled down to at most {budget} bytes: {shrunk}"));
     }
     workload
+}
+
+/// Adds the commands that load libraries of functions.
+pub(in crate::rehearsal) fn add_libraries(workload: &mut Workload, loads: &[Words], via: &[Place]) {
+    if loads.is_empty() {
+        return;
+    }
+    let origin = Arc::new(Origin {
+        sender: workload.sender("setup libraries", false),
+        via: via.to_vec(),
+        setup: vec![words::of(&["SELECT", "0"])],
+        ..Origin::default()
+    });
+    workload.requests.extend(loads.iter().map(|it| Request::new(0, vec![it.clone()], &origin)));
+    workload.notes.push(format!("libraries of functions at the start: {}", loads.len()));
 }
 
 impl KeyShape {

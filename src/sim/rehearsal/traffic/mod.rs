@@ -26,6 +26,8 @@ use crate::{ParseError, Place};
 use lines::{ClientId, Line};
 
 const CUT_TRANSACTIONS: &str = "transactions that the recording has only in part, left out";
+/// The client whose FUNCTION commands run before the start.
+const SETUP_CLIENT: &str = "setup";
 const SPAN_US_MAX: u64 = 3_600_000_000;
 /// Runs the calls in its arguments, each of which follows its number of words.
 const REPEAT_CALLS: &str = "local at = 1 while at <= #ARGV do local last = at + ARGV[at] \
@@ -56,9 +58,13 @@ impl Rehearsal {
         let groups = self.nodes_by_site(&self.traffic.via);
         let workload = Arc::make_mut(&mut self.workload);
         let lines = lines::read(texts, &mut workload.notes)?;
+        let (loads, lines): (Vec<_>, Vec<_>) = lines
+            .into_iter()
+            .partition(|it| it.client.1 == SETUP_CLIENT && words::is(&it.words, "FUNCTION"));
+        workload.libraries.extend(loads.into_iter().map(|it| it.words));
+        let start_us = lines.first().map_or(0, |it| it.unix_us);
         let sources = lines.iter().filter_map(|line| source(&line.words)).collect();
-        let mut replay =
-            Replay { start_us: lines[0].unix_us, groups, sources, ..Replay::default() };
+        let mut replay = Replay { start_us, groups, sources, ..Replay::default() };
         for number in 0..16_u32 {
             replay.choices.insert(number, words::of(&["SELECT", &number.to_string()]));
         }

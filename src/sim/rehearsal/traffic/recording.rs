@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use peerage_core::ordering::OrderBy;
 use ring::hmac;
 
-use super::{lines, masking};
+use super::{SETUP_CLIENT, lines, masking};
 use crate::rehearsal::words;
 
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub struct Recording {
     mask: Option<hmac::Key>,
     /// The number of each client, by its node and its address.
     clients: BTreeMap<(String, String), usize>,
-    /// Each after its time.
+    /// Each after its time, which is 0 for warnings and libraries.
     lines: Vec<(u64, String)>,
 }
 
@@ -41,13 +42,21 @@ impl Recording {
         Ok(())
     }
 
+    /// Adds a library of functions, with which every replay starts.
+    pub fn add_library(&mut self, source: &[u8]) {
+        let mut command = words::of(&["FUNCTION", "LOAD", "REPLACE"]);
+        command.push(Bytes::copy_from_slice(source));
+        let command = words::in_quotes(&command);
+        self.lines.push((0, format!("0.000000 [0 {SETUP_CLIENT}]{command}\n")));
+    }
+
     /// Adds a warning, which every replay repeats.
     pub fn warn(&mut self, text: &str) {
         self.lines.push((0, format!("# warning: {text}\n")));
     }
 
     pub fn commands(&self) -> usize {
-        self.lines.iter().filter(|it| !it.1.starts_with('#')).count()
+        self.lines.iter().filter(|it| it.0 > 0).count()
     }
 
     pub fn into_text(mut self) -> String {
