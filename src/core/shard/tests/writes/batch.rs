@@ -384,7 +384,7 @@ fn batches_beyond_the_bound_of_a_shard_are_refused_and_one_always_fits() {
         let items =
             (0..8).map(|index| Item::new(Key::plain(format!("{name}.{index}")), value.clone()));
         let (items, kind) = (items.collect(), BatchKind::Any);
-        Request { left_ms: 500, ..Request::new(Op::Batch { items, kind }) }
+        Request { left_ms: 500, is_timeout_chosen: true, ..Request::new(Op::Batch { items, kind }) }
     };
     let tickets: Vec<Ticket> = (0..5).map(|name| world.ask(0, 0, large(name))).collect();
     let refused = |world: &World, ticket: &Ticket| {

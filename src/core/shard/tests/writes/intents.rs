@@ -15,7 +15,8 @@ use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
 use crate::shard::features::admin::census::Census;
-use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
+use crate::shard::protocol::{CallId, Input, Message, Output};
+use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::shard::{Ledger, Ticket};
 
 const PARTITIONS: u16 = 8;
@@ -335,10 +336,19 @@ fn eviction_takes_a_locked_key_only_after_its_transaction() {
 fn a_conversion_waits_for_the_intents_in_its_bucket() {
     let has_writes = |world: &mut World, bucket| {
         let notices = vec![Notice::Census { bucket, epoch: world.layout.epoch }];
-        let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
-        let census =
-            Census::in_reply(&world.call(4, Request::new(Op::Conditional(Box::new(command)))));
-        assert!(census.confirmed >= REPLICAS.len());
+        let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices });
+        let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
+        let message = Message::Forward { call: CallId(1), partition: PartitionId(0), request };
+        let (unit, mut out) = (&mut world.nodes[4].units[0], Output::default());
+        let input = Input::Peer { from: node_id(5), message };
+        unit.shard.step(world.now, input, &mut unit.table, &mut out);
+        let census = out.messages.into_iter().find_map(|(.., message)| {
+            let Message::ForwardReply { mut reply, .. } = message else { return None };
+            crate::legacy::decode_result(&mut reply);
+            Some(Census::in_reply(&reply))
+        });
+        let census = census.unwrap();
+        assert_eq!(census.confirmed, 1);
         census.has_writes
     };
     let mut world = commit(cluster(3, 1), &["INCR"]);
