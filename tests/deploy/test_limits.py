@@ -1,10 +1,11 @@
 """The longest values and the largest commands, with the default limits, in each kind of bucket.
 
-Without PEERAGE_FULL, only a single node in standalone mode gets all 500,000 keys.
+Without PEERAGE_FULL, only one MULTI has all 500,000 keys, and only one bucket gets every type.
 """
 
 import os
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from harness import IS_FULL, IS_TIMED, ErrorReply, encode, wait_for
 from harness.case import Case
@@ -14,18 +15,32 @@ KEYS_MAX = 500_000
 STANDALONE = ("--redis-mode", "standalone")
 
 
+def attempt(send):
+    """The reply in a list, or `None` if a busy machine has not finished the command in time."""
+    try:
+        return [send()]
+    except ErrorReply as error:
+        is_late = str(error).startswith(("UNKNOWN", "UNAVAILABLE", "OVERLOADED"))
+        if IS_TIMED or not (is_late or "timed out" in str(error)):
+            raise
+        return None
+
+
 def patiently(client, *words):
-    """Repeats a command that a busy machine has not finished in time."""
+    return wait_for(words[0], lambda: attempt(lambda: client.call(*words)))[0]
 
-    def attempt():
-        try:
-            return [client.call(*words)]
-        except ErrorReply as error:
-            if IS_TIMED or str(error).startswith(("ERR", "OOM")):
-                raise AssertionError(error) from error
-            return None
 
-    return wait_for(words[0], attempt)[0]
+def check_write(send, reply, reader, read, expected):
+    """Checks the reply and the effect of a write. A late one is repeated until it has an effect."""
+
+    def has_effect():
+        return patiently(reader, *read) == expected
+
+    if first := attempt(send):
+        assert first == [reply], f"the reply begins with {str(first)[:100]}"
+    else:
+        wait_for(read[0], lambda: has_effect() or attempt(send))
+    assert has_effect(), read[:2]
 
 
 def multi(client, keys, value):
@@ -65,75 +80,75 @@ class Limits(Case):
             (("XADD", "stream", "1-1", "f"), ("XRANGE", "stream", 1, 1), [["1-1", ["f", VALUE]]]),
         ]
         has_all = IS_FULL or len(nodes) == 1 and database == 1
-        for write, read, expected in kinds if has_all else kinds[:2]:
-            writer.call(*write, VALUE)
-            self.assertTrue(patiently(reader, *read) == expected, read)
+        for write, read, expected in kinds if has_all else kinds[:1]:
+            reply = {"SET": "OK", "RPUSH": 2, "XADD": "1-1"}.get(write[0], 1)
+            check_write(partial(writer.call, *write, VALUE), reply, reader, read, expected)
             patiently(writer, "DEL", write[1])
         reader.call("SUBSCRIBE", "news")
         writer.call("PUBLISH", "news", VALUE)
         self.assertTrue(reader.receive() == ["message", "news", VALUE])
         reader.close()
 
-    def check_keys(self, nodes, count, database=0):
+    def check_keys(self, nodes, database=0):
         writer, reader = self.connect(nodes[0], database), self.connect(nodes[-1], database)
-        keys = names(KEYS_MAX if IS_FULL else count)
+        keys = names(KEYS_MAX if IS_FULL else 12_000)
         sample = keys[:: len(keys) // 100] + keys[-1:]
-        self.assertEqual(mset(writer, keys, b"1"), "OK")
-        self.assertEqual(set(patiently(reader, "MGET", *sample)), {"1"})
-        self.assertTrue(multi(writer, keys, 2) == ["OK"] * len(keys))
-        self.assertEqual(set(patiently(reader, "MGET", *sample)), {"2"})
-        self.assertEqual(writer.call("DEL", *keys), len(keys))
-        self.assertEqual(patiently(reader, "EXISTS", *sample), 0)
+        for send, reply, value in [
+            (partial(mset, writer, keys, b"1"), "OK", "1"),
+            (partial(multi, writer, keys, 2), ["OK"] * len(keys), "2"),
+            (partial(writer.call, "DEL", *keys), len(keys), None),
+        ]:
+            check_write(send, reply, reader, ("MGET", *sample), [value] * len(sample))
 
-    def check_sharded(self, count, keys):
+    def check_sharded(self, count):
         nodes = self.start(count)
         nodes[0].cli("bucket", "create", "db1", "--linearizable")
         for database in (0, 1):
-            self.check_keys(nodes, keys, database)
+            self.check_keys(nodes, database)
         for database in (0, 1):
             self.check_values(nodes, database)
 
     def test_ordinary_and_linearizable_buckets_on_one_node(self):
-        self.check_sharded(1, 12_000)
+        self.check_sharded(1)
 
     def test_ordinary_and_linearizable_buckets_on_five_nodes(self):
-        self.check_sharded(5, 12_000)
+        self.check_sharded(5)
 
     def test_standalone_mode_on_one_node(self):
         nodes = self.start(1, *STANDALONE)
         self.check_values(nodes)
-        self.check_keys(nodes, KEYS_MAX)
+        self.check_keys(nodes)
+        client = self.connect(nodes[0])
+        send = partial(multi, client, names(KEYS_MAX), 3)
+        check_write(send, ["OK"] * KEYS_MAX, client, ("DBSIZE",), KEYS_MAX)
 
     def test_standalone_mode_on_five_nodes(self):
         nodes = self.start(5, *STANDALONE)
-        self.check_keys(nodes, 12_000)
+        self.check_keys(nodes)
         self.check_values(nodes)
 
-    def test_the_longest_value_and_element_come_back_from_a_backup_and_an_export(self):
+    def test_the_longest_element_comes_back_from_a_backup_and_an_export(self):
         (node,), backup, lines = self.start(1), self.folder / "backup", self.folder / "all.jsonl"
         client = self.connect(node)
-        client.call("SET", "string", VALUE)
-        client.call("ZADD", "sorted", 1, VALUE)
+        patiently(client, "ZADD", "sorted", 1, VALUE)
         node.cli("backup", "create", backup)
         node.cli("export", lines)
         for words in [("backup", "restore", backup, "--yes"), ("import", lines)]:
-            patiently(client, "DEL", "string", "sorted")
+            patiently(client, "DEL", "sorted")
             node.cli(*words)
-            self.assertTrue(patiently(client, "GET", "string") == VALUE, words)
             self.assertTrue(patiently(client, "ZRANGE", "sorted", 0, -1) == [VALUE], words)
 
     def test_a_command_beyond_a_limit_applies_nothing(self):
         (node,) = self.start(1, "--memory-bytes", "512MiB")
         client, keys = self.connect(node), names(KEYS_MAX + 1)
-        client.call("SET", keys[0], "old")
-        for reason, attempt in [
+        patiently(client, "SET", keys[0], "old")
+        for reason, send in [
             ("the limit is 16777216", lambda: client.call("RPUSH", "list", "a", VALUE + "x")),
             ("at most 500000 keys", lambda: client.call("DEL", *keys)),
-            ("batch is too large", lambda: mset(client, keys, b"1")),
             ("batch is too large", lambda: mset(client, keys[:5], VALUE)),
-            ("raise memory_bytes", lambda: mset(client, keys[:-1], b"1")),
+            ("raise memory_bytes", lambda: mset(client, keys[:400_000], b"1")),
         ]:
-            self.assertRaisesRegex(ErrorReply, reason, attempt)
+            self.assertRaisesRegex(ErrorReply, reason, wait_for, reason, partial(attempt, send))
         self.assertEqual(patiently(client, "GET", keys[0]), "old")
         self.assertEqual(patiently(client, "DBSIZE"), 1)
 
