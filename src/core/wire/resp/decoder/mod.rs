@@ -423,7 +423,7 @@ impl Decoder {
     #[cold]
     fn fits_as_payload(&self, length: usize, buffer: &[u8]) -> bool {
         let [name, _, _] = self.marks.as_slice() else { return false };
-        buffer[name.clone()].eq_ignore_ascii_case(b"RESTORE")
+        buffer.get(name.clone()).is_some_and(|it| it.eq_ignore_ascii_case(b"RESTORE"))
             && length.saturating_sub(dump::FRAMING_BYTES) <= self.value_bytes_max
     }
 
