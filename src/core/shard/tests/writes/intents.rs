@@ -334,11 +334,13 @@ fn eviction_takes_a_locked_key_only_after_its_transaction() {
 /// Each stage of a conversion begins only after a census without writes.
 #[test]
 fn a_conversion_waits_for_the_intents_in_its_bucket() {
-    let has_writes = |world: &mut World, bucket| {
+    let mut call = CallId(0);
+    let mut has_writes = |world: &mut World, bucket| {
+        call.0 += 1;
         let notices = vec![Notice::Census { bucket, epoch: world.layout.epoch }];
         let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices });
         let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
-        let message = Message::Forward { call: CallId(1), partition: PartitionId(0), request };
+        let message = Message::Forward { call, partition: PartitionId(0), request };
         let (unit, mut out) = (&mut world.nodes[4].units[0], Output::default());
         let input = Input::Peer { from: node_id(5), message };
         unit.shard.step(world.now, input, &mut unit.table, &mut out);
