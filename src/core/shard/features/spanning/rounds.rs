@@ -2,7 +2,8 @@
 //!
 //! A *round* has at most one step for each partition, and the next begins when all are answered.
 //! The log's client answers every step by its deadline. Unless the client chose a timeout, each
-//! round gets the default one anew: waiting for a hot key is no error, but a silent partition is.
+//! round gets the default one again. So waiting for a hot key is not an error, but a partition that
+//! does not answer is one.
 //!
 //! A large round is sent a few steps at a time. All at once, they would overflow the links, and
 //! keep the leaders silent for so long that others take over and the attempt fails.
