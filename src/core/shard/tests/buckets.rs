@@ -5,9 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
+use crate::api::convergent::chunks::{MemberRead, Wanted};
 use crate::api::{
-    BucketChange, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request, RequestId, Scan,
-    WriteContext,
+    BucketChange, Command, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request,
+    RequestId, Scan, WriteContext,
 };
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
@@ -188,4 +189,20 @@ fn a_key_with_a_rule_keeps_every_sibling_until_a_write_that_was_shown_all() {
     world.call(2, put(&cart, "[9]", WriteContext::Token(shown.context)));
     let Reply::Read(read) = world.call(1, get(&cart)) else { panic!("it can be read") };
     assert_eq!(read.siblings.len(), 1);
+}
+
+#[test]
+fn a_node_that_missed_an_upgrade_does_not_ask_readers_for_one() {
+    let (mut world, key) = (World::new(1, 3, 1, 3, 8, CALM), key("carts", "k"));
+    define(&mut world, create("carts"));
+    Arc::make_mut(&mut world.layout).extension.partitioning.convergent.insert(key.bucket);
+    let mut world = world.at_level(3);
+    for command in [
+        Command::GetMembers(Box::new(MemberRead { key: key.clone(), wanted: Wanted::All })),
+        Command::GetContents { key: key.clone() },
+        Command::GetSearchable { key },
+    ] {
+        let reply = world.call(0, Request::new(Op::Conditional(Box::new(command))));
+        assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{reply:?}");
+    }
 }

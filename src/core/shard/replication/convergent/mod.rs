@@ -49,7 +49,7 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     let write = if let Op::Conditional(command) = &request.op {
         let has_parts = reads_members(command) || matches!(**command, Command::SetPart(_));
         if has_parts && !view.has_level_4() {
-            return Err(needs_level(String::from("a convergent collection in parts"), 4).into());
+            return Err(refusal_of_parts(command).into());
         }
         write_of(command, request.previous)?
     } else if let Op::Expire { key, expiry, only_if } = &request.op {
@@ -68,6 +68,17 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
         request.op = Op::Conditional(Box::new(Command::Convergent(Box::new(write))));
     }
     Ok(())
+}
+
+/// Why a node below feature level 4 refuses a command on the parts of a collection.
+fn refusal_of_parts(command: &Command) -> Fault {
+    if matches!(command, Command::GetPart(_) | Command::SetPart(_)) {
+        return needs_level(String::from("a convergent collection in parts"), 4);
+    }
+    // The other commands follow a read that found parts, so the cluster has been upgraded.
+    let detail =
+        "this node has not yet stored the upgrade of the cluster; retry, or use another node";
+    Fault::Unavailable { needed: 1, answered: 0, detail: String::from(detail) }
 }
 
 /// The convergent write that does what a command does; `None` if the command can stay as it is.
