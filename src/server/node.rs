@@ -35,6 +35,7 @@ use super::client::admission::{Admission, Bounds};
 use super::client::per_address::Failures;
 use super::client::rdb::RdbTransfers;
 use super::data_dir::files::Files;
+use super::data_dir::token_history::TokenHistory;
 use super::data_dir::{Directory, DirectoryError};
 use super::exposure::{Exposure, advertised_host, is_host_name};
 use super::extras::Extras;
@@ -756,6 +757,7 @@ fn share(
         layout: None,
         members: BTreeMap::new(),
     };
+    let history = TokenHistory::open(directory, options.tokens.as_deref());
     let exposure = exposure(&config, &options);
     let for_http = addresses.http.as_ref().map_or(0, |_| http_connections(&config));
     let admission = Admission::new(Bounds::of(&config, shards, for_http));
@@ -778,7 +780,7 @@ fn share(
             tokens: options.tokens.map(RwLock::new),
             tls: addresses.tls.clone(),
             exposure,
-            failures: Failures::default(),
+            failures: Failures::new(history),
         },
         stats: Stats::new(shards),
         health: Health::new(shards),

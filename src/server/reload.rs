@@ -1,6 +1,6 @@
 //! Changes the credentials and the limits of a running node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 
 use peerage_core::api::{Tokens, TokensExt};
@@ -19,14 +19,11 @@ use crate::{StartError, health, node};
 impl Shared {
     pub(crate) fn replace_tokens(&self, tokens: Tokens) {
         let Some(current) = &self.security.tokens else { return };
-        let kept: BTreeSet<_> = tokens.grants().map(|grant| grant.digest).collect();
-        let mut current = current.write().unwrap_or_else(PoisonError::into_inner);
-        for revoked in current.grants().filter(|grant| !kept.contains(&grant.digest)) {
-            self.security.failures.remember(revoked.digest);
-        }
-        *current = Arc::new(tokens);
-        drop(current);
+        let tokens = Arc::new(tokens);
+        *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&tokens);
         self.publish_fingerprints();
+        // Last, so that a hung disk does not delay the revocation.
+        self.security.failures.history.add(&tokens);
     }
 
     pub(crate) fn replace_secrets(&self, secrets: Vec<Secret>) {

@@ -153,6 +153,22 @@ class Rotation(Case):
         codes = [node.ask("AUTH", token=f"guess{it}")["code"] for it in range(6)]
         self.assertEqual(codes[-1], "too_many_failures")
 
+    def test_old_tokens_lock_nobody_out_after_a_restart(self):
+        tokens, lines = zip(*(create_token(self.folder, f"job{it}") for it in range(11)))
+        secret = cli("secret")
+        (node,) = self.start([secret], "".join(lines[1:6]))
+        # A reload revokes five, and the restart five more.
+        self.give(node, secret, "".join(lines[6:]))
+        node.kill()
+        (node.folder / "tokens").write_text(lines[0])
+        node.start()
+        node.wait_ready()
+        for old in tokens[1:]:
+            self.assertEqual(node.ask("AUTH", token=old)["code"], "wrong_token")
+            self.assertTrue(node.ask("AUTH", token=tokens[0])["ok"])
+        codes = [node.ask("AUTH", token=f"guess{it}")["code"] for it in range(6)]
+        self.assertEqual(codes, ["wrong_token"] * 5 + ["too_many_failures"])
+
 
 class Settings(Case):
     def start(self, text, *flags):

@@ -14,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use peerage_core::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 use peerage_core::time::Mono;
 
+use crate::data_dir::token_history::TokenHistory;
 use crate::log_target::log;
 
 /// A source address: an IPv4 address or an IPv6 /64.
@@ -32,6 +33,7 @@ pub(crate) struct Failures {
     /// The size of `by_origin`, so that the lock is skipped when there are no failures.
     origins: AtomicUsize,
     wrong_tokens: Mutex<WrongTokens>,
+    pub(crate) history: TokenHistory,
 }
 
 /// The digests of the tokens that are known to be wrong.
@@ -67,6 +69,10 @@ impl Origin {
 }
 
 impl Failures {
+    pub(crate) fn new(history: TokenHistory) -> Self {
+        Self { history, ..Self::default() }
+    }
+
     /// The origin's remaining authentication lockout in milliseconds; `None` if there is none.
     pub(crate) fn denied_ms(&self, origin: Origin, now: Mono) -> Option<u64> {
         if self.origins.load(Ordering::Relaxed) == 0 {
@@ -81,14 +87,15 @@ impl Failures {
 
     /// Records that an origin has sent the wrong tokens with these digests.
     pub(crate) fn add_tokens(&self, origin: Origin, digests: &[[u8; 32]], now: Mono) {
-        let guesses: u32 = digests.iter().map(|digest| u32::from(self.remember(*digest))).sum();
+        let is_guess = |digest: &[u8; 32]| self.remember(*digest) && !self.history.contains(digest);
+        let guesses: u32 = digests.iter().map(|digest| u32::from(is_guess(digest))).sum();
         if guesses > 0 {
             self.add(origin, guesses, now);
         }
     }
 
     /// Remembers a token as wrong, and returns whether that is new.
-    pub(crate) fn remember(&self, digest: [u8; 32]) -> bool {
+    fn remember(&self, digest: [u8; 32]) -> bool {
         let mut known = self.wrong_tokens.lock().unwrap_or_else(PoisonError::into_inner);
         let is_new = known.digests.insert(digest);
         known.oldest_first.extend(is_new.then_some(digest));
