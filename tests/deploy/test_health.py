@@ -112,6 +112,23 @@ class Health(Case):
         wait_healthy(first)
         wait_for("an increment", lambda: succeeds(first, "INCR", "n"))
 
+    def test_a_backup_adds_restore_points_beside_a_hung_disk(self):
+        first, _, third = self.start(3, fault=DISK)
+        backup = first.folder / "backup"
+        wait_for("a write", lambda: succeeds(third, "SET", "k", "old"))
+        third.cli("backup", "follow", backup, "--once")
+        set_fault(third, FOREVER_MS)
+        with third.connect_json() as client:
+            # The third node leads this write, and can neither store it nor send it.
+            client.socket.sendall(b'{"cmd":"SET","key":"stuck","value":"v"}\n')
+            for node in (first, third):
+                wait_for("a write", lambda node=node: succeeds(first, "SET", node.name, "new"))
+                node.cli("backup", "follow", backup, "--once")
+        set_fault(third, 0)
+        first.cli("backup", "restore", backup, "--bucket", "default", "--into", "db1", "--yes")
+        with first.connect(1) as client:
+            self.assertEqual(client.call("MGET", "k", "n1", "n3"), ["old", "new", "new"])
+
     def test_a_slow_disk_is_named_by_the_checks_and_by_the_slow_log(self):
         slow, other = self.start(2, fault=DISK)
         set_fault(slow, 300)

@@ -2,7 +2,7 @@
 
 Each writer owns its keys, and records their state after every write. A restore to a time must show
 one of those states: none from after that time, and none that was replaced before the backup began
-to read the restore point.
+to read the restore point. How long ago that was depends on the machine, so it is only reported.
 """
 
 import contextlib
@@ -110,13 +110,13 @@ class Writer:
         """Sends one command, or all as the transaction of a step."""
         commands = [(name, self.prefix + key, *map(str, rest)) for name, key, *rest in commands]
         keys, name = [command[1] for command in commands], request_id()
-        marks = iter([["FIRST"]])
 
         def send(redis):
             if step:
                 redis.call("EVAL", TRANSACTION, len(keys), *keys, step, json.dumps(commands))
             else:
-                redis.pipeline([("KV.ID", name, *next(marks, [])), *commands])
+                # Without FIRST, every attempt counts as a retry.
+                redis.pipeline([("KV.ID", name), *commands])
 
         sent_ms, state = now_ms(), dict(self.history[-1][2])
         retry(self.node, self.database, send)
@@ -220,6 +220,10 @@ class RestoreToTime(Case):
             targets = zip(times, itertools.cycle((1, 1, 3)))
             lags = [self.check_restore(writers, at_ms, database) for at_ms, database in targets]
         self.assertEqual(retry(nodes[1], 2, read_all), bystander.history[-1][2])
+        self.assertEqual(len({at_ms - lag for at_ms, lag in zip(times, lags)}), 10)
+        # A point that claimed too early a start would make the model accept older states.
+        for former, point in itertools.pairwise(self.points()):
+            self.assertGreaterEqual(point["started_ms"] + 1, former["time_ms"])
         kinds = [it["kind"] for it in self.points()]
         self.assertIn("increment", kinds)
         writes = sum(len(it.history) for it in writers)

@@ -90,7 +90,21 @@ impl Cut {
         client: &mut Client,
         partitions: u16,
     ) -> Result<FeedBarrier, Stop> {
-        let call = Call::read("SNAPSHOT_BARRIER").text("snapshot", &self.name);
+        self.collect_barrier(client, Call::read("SNAPSHOT_BARRIER"), partitions)
+    }
+
+    /// Makes the replicas send each other what they lack, and returns a new barrier.
+    pub(super) fn repair(&self, client: &mut Client, partitions: u16) -> Result<FeedBarrier, Stop> {
+        self.collect_barrier(client, Call::read("SNAPSHOT_REPAIR"), partitions)
+    }
+
+    fn collect_barrier(
+        &self,
+        client: &mut Client,
+        call: Call,
+        partitions: u16,
+    ) -> Result<FeedBarrier, Stop> {
+        let call = call.text("snapshot", &self.name);
         let (answer, mut barrier) = (retry::call(client, &call)?, FeedBarrier::default());
         for report in names(&answer, "reports")? {
             let added = text::from_base64(&report).ok().and_then(|it| barrier.add(&it));

@@ -77,4 +77,6 @@ pub(crate) enum CutStep {
     Unchanged(BucketId),
     /// What a change feed must deliver to reach the cut (`shard/features/changes/barrier.rs`).
     Barrier,
+    /// The same, and the replicas send each other what they lack, so that the feed can deliver it.
+    Repair,
 }

@@ -64,10 +64,10 @@ impl Capture<'_> {
             self.recorder.write(Op::Reset, &[], &json(&[(0, SLOTS - 1)]))?;
         }
         let mut no_cut = Cut::open(self.client, &[])?;
-        let barrier = no_cut.barrier(self.client, self.partitions)?;
+        let mut barriers = vec![no_cut.barrier(self.client, self.partitions)?];
         for bucket in &buckets {
-            if !self.is_unused(bucket, &barrier) {
-                self.read_feed(bucket, &barrier, &mut no_cut)?;
+            if !self.is_unused(bucket, &barriers[0]) {
+                self.read_feed(bucket, &mut barriers, &mut no_cut)?;
             }
         }
         Ok(buckets)
@@ -101,13 +101,15 @@ impl Capture<'_> {
 
     fn read_cut(&mut self, buckets: &[Bucket], cut: &mut Cut) -> Result<(), Stop> {
         cut.align(self.client)?;
-        let barrier = cut.barrier(self.client, self.partitions)?;
+        let mut barriers = vec![cut.barrier(self.client, self.partitions)?];
         self.recorder.write(Op::Cut, &[], &[])?;
         for bucket in buckets {
-            if self.is_unused(bucket, &barrier) && cut.is_unchanged(self.client, &bucket.name)? {
+            if self.is_unused(bucket, &barriers[0])
+                && cut.is_unchanged(self.client, &bucket.name)?
+            {
                 continue;
             }
-            self.read_feed(bucket, &barrier, cut)?;
+            self.read_feed(bucket, &mut barriers, cut)?;
             if !bucket.is_convergent() {
                 let (bucket, recorder) = (self.placement(bucket), &mut self.recorder);
                 let unchanged = cut.unchanged(self.client, bucket.name)?;
@@ -148,11 +150,14 @@ impl Capture<'_> {
         Ok(())
     }
 
-    /// Records the changes of a bucket until its feed has passed a barrier.
+    /// Records the changes of a bucket until its feed has passed one of the barriers.
+    ///
+    /// It adds barriers while it waits, because an earlier one may need a write whose only replica
+    /// has failed or hung since. The earlier ones stay, because under load a later one needs more.
     fn read_feed(
         &mut self,
         bucket: &Bucket,
-        barrier: &FeedBarrier,
+        barriers: &mut Vec<FeedBarrier>,
         cut: &mut Cut,
     ) -> Result<(), Stop> {
         let (name, placement, mut waits_since) = (&bucket.name, self.placement(bucket), None);
@@ -170,14 +175,17 @@ impl Capture<'_> {
             self.keys += keys;
             let is_single_partition = bucket.is_single_partition();
             self.feeds.insert(name.clone(), Feed { is_single_partition, cursor });
-            if barrier.is_passed_by(&position) {
+            if barriers.iter().any(|it| it.is_passed_by(&position)) {
                 return Ok(());
             }
             if answer.claim("caught_up") {
-                // The only replica with one of the writes may have failed since.
                 let waited = waits_since.get_or_insert_with(Instant::now).elapsed();
                 if waited > PATIENCE {
                     return Err(Stop::SnapshotLost);
+                }
+                // Writes that are merely on their way arrive within the first pause.
+                if waited >= PAUSE {
+                    barriers.push(cut.repair(self.client, self.partitions)?);
                 }
                 // Each poll records the busy keys again, so a long wait needs fewer of them.
                 self.client.pause((waited / 2).clamp(PAUSE, PATIENCE / 10));

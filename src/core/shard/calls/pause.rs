@@ -27,7 +27,7 @@ impl Pause {
                 *self = Self { start: now, end: now.plus_ms(PAUSE_MS_MAX) };
             }
             CutStep::Confirm(_) => self.end = self.end.min(now),
-            CutStep::Align(_) | CutStep::Unchanged(_) | CutStep::Barrier => {}
+            CutStep::Align(_) | CutStep::Unchanged(_) | CutStep::Barrier | CutStep::Repair => {}
         }
     }
 }

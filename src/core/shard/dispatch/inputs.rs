@@ -310,10 +310,9 @@ impl Features {
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
             Message::Ring(it) => self.ring.on_message(cx, &mut self.anti_entropy, from, it),
-            Message::Changes(message) => {
-                self.observers
-                    .with(cx, |cx, it| changes::on_message(cx, &mut it.journal, from, *message));
-            }
+            Message::Changes(message) => self.observers.with(cx, |cx, it| {
+                changes::on_message(cx, (&mut it.journal, &mut self.anti_entropy), from, *message);
+            }),
             Message::Used { tokens, .. } => uses::on_used(cx, tokens),
             Message::AskDigests { call, partition, cursor } => {
                 self.pages.begin(cx, from, listing(call, partition, cursor), true);

@@ -24,6 +24,8 @@ pub(crate) enum Envelope {
     Wake { call: CallId },
     /// Somebody watches, so the node should keep its journals; `None` reaches all of its shards.
     Keep(Option<ShardId>),
+    /// A backup waits for the events that the sender's clock lacks. Sent from feature level 5 on.
+    Repair(PartitionId, PartitionClock),
 }
 
 /// Asks for the changes of some partitions.
@@ -79,6 +81,7 @@ impl ChangesMessage {
                 Route::Partition(poll.partitions.first().map_or(PartitionId(0), |(id, _)| *id))
             }
             Envelope::Answer { call, .. } | Envelope::Wake { call } => Route::Shard(call.shard()),
+            Envelope::Repair(id, _) => Route::Partition(*id),
             Envelope::Keep(shard) => Route::Partition(PartitionId(shard.unwrap_or_default().0)),
         }
     }

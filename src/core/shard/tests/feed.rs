@@ -1,10 +1,12 @@
-//! The positions that a replica gives to the change feed.
+//! The positions that a replica gives to the change feed, and the repair that a backup asks for.
 
 use bytes::Bytes;
 
-use super::harness::world::{Faults, World, node_id};
+use super::harness::world::{Faults, World, node_id, put};
+use super::writes::requests::with_id;
 use crate::api::changes::KeyFilter;
-use crate::api::{Expiry, Op, Request, WriteContext};
+use crate::api::transaction::{Broadcast, Notice, Scope};
+use crate::api::{Attempt, Command, CutQuestion, CutStep, Expiry, Op, Request, WriteContext};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Start};
 use crate::shard::protocol::{CallId, Input, Message, Output};
@@ -26,6 +28,39 @@ fn poll(world: &mut World, now: Now, start: Start) -> Position {
     let Some((.., Message::Changes(answer))) = out.messages.pop() else { panic!("no answer") };
     let Envelope::Answer { mut outcomes, .. } = answer.0 else { panic!("{answer:?}") };
     outcomes.remove(0).1.expect("the replica serves the partition").position
+}
+
+/// Takes a step of a backup. Returns how many replicas could pass its barrier 20 ms later.
+fn replicas_at_barrier(world: &mut World, step: CutStep) -> usize {
+    let clocks = |world: &World| {
+        let shards = world.nodes.iter().map(|node| &node.units[0].shard);
+        shards.map(|it| it.ready_clock(PartitionId(0)).unwrap().clone()).collect::<Vec<_>>()
+    };
+    let barrier = clocks(world);
+    let notices = vec![Notice::Cut(CutQuestion { cut: 1, step })];
+    let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
+    world.call(0, Request::new(Op::Conditional(Box::new(command))));
+    world.run_until(world.now.mono.plus_ms(20));
+    clocks(world).iter().filter(|clock| barrier.iter().all(|it| clock.includes(it))).count()
+}
+
+#[test]
+fn a_backup_need_not_wait_for_anti_entropy_after_a_retry_or_a_lost_message() {
+    for is_retry in [true, false] {
+        let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+        world.cut.extend((!is_retry).then_some((0, 2)));
+        for id in 1..=3 {
+            let request = put(&Key::plain("k"), format!("v{id}"), WriteContext::Known);
+            let attempt = if is_retry { Attempt::Again } else { Attempt::First };
+            world.call(0, Request { attempt, ..with_id(id, request) });
+            world.run_until(world.now.mono.plus_ms(5));
+        }
+        world.cut.clear();
+        let passed =
+            [CutStep::Barrier, CutStep::Repair].map(|it| replicas_at_barrier(&mut world, it));
+        assert_eq!(passed, [if is_retry { 0 } else { 2 }, 3]);
+        world.run();
+    }
 }
 
 #[test]

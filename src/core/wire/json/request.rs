@@ -42,7 +42,7 @@ const LATER: [(&str, &str); 1] =
     [("SUBSCRIBE", "subscribe with the Redis protocol, on the same port")];
 
 /// Commands that the read role may run; the others need at least the write role.
-const READS: [&str; 30] = [
+const READS: [&str; 31] = [
     "GET",
     "CHANGES",
     "GET_PART",
@@ -56,6 +56,7 @@ const READS: [&str; 30] = [
     "SNAPSHOT_CONFIRM",
     "SNAPSHOT_UNCHANGED",
     "SNAPSHOT_BARRIER",
+    "SNAPSHOT_REPAIR",
     "SNAPSHOT_PAGE",
     "LEDGER",
     "LEDGER_COUNT",
@@ -245,9 +246,8 @@ impl<'a> Parser<'a> {
             "GET_PART" => self.get_part(),
             "SNAPSHOT_KEY" | "SNAPSHOT_PARTITION" | "SNAPSHOT_CHANGES" | "SNAPSHOT_PART"
             | "SNAPSHOT_CLOSE" | "SNAPSHOT_JOIN" | "SNAPSHOT_PAGE" => self.snapshot(command),
-            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" | "SNAPSHOT_BARRIER" => {
-                self.cut(command)
-            }
+            "SNAPSHOT_ALIGN" | "SNAPSHOT_CONFIRM" | "SNAPSHOT_UNCHANGED" | "SNAPSHOT_BARRIER"
+            | "SNAPSHOT_REPAIR" => self.cut(command),
             "LEDGER" => self.ledger(),
             "LEDGER_COUNT" => self.ledger_count(),
             "SET_PART" => self.set_part(),

@@ -92,7 +92,7 @@ impl Snapshot {
             CutStep::Align(attempt) | CutStep::Confirm(attempt) => {
                 member.is_calm && attempt == member.attempt
             }
-            CutStep::Barrier => self.position.is_some(),
+            CutStep::Barrier | CutStep::Repair => self.position.is_some(),
             CutStep::Unchanged(bucket) => {
                 self.former.as_ref().is_some_and(|it| it.order.iter().all(|it| it.bucket != bucket))
             }

@@ -33,7 +33,10 @@ pub(crate) fn begin(
     cx.operations.pause.on_step(question.step, cx.now.mono);
     let ids = consensus.snapshots.answer(question).into_iter();
     let mut names: Vec<Bytes> = ids.map(|id| id.to_string().into()).collect();
-    if question.step == CutStep::Barrier {
+    if question.step == CutStep::Repair {
+        FeedBarrier::ask_for_missing(cx);
+    }
+    if matches!(question.step, CutStep::Barrier | CutStep::Repair) {
         names.push(FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
     }
     BroadcastOp::begin_with_names(cx, (redis, origin), broadcast, left_ms, &names)

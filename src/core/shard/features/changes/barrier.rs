@@ -3,6 +3,10 @@
 //! A feed reads one replica of each partition, which may be behind. So a consumer first collects
 //! the clocks of a majority, and then reads until its cursor includes them.
 //!
+//! Some events reach that replica only by anti-entropy, which takes seconds: a write whose message
+//! was lost, or the dot that each replica mints when it removes a retried write. So a consumer that
+//! has to wait asks for a repair at once.
+//!
 //! A replica whose disk hangs can neither send nor serve its last writes, so its clock counts only
 //! if the others are no majority.
 
@@ -16,6 +20,7 @@ use crate::api::{FUNCTIONS_BUCKET, databases};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
+use crate::shard::protocol::changes::Envelope;
 use crate::shard::replica::{Condition, Duty};
 
 /// The events of each partition that a feed must deliver.
@@ -75,6 +80,24 @@ impl FeedBarrier {
         });
         let is_stalled = cx.is(Condition::Stalled);
         Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty, is_stalled }.encode()
+    }
+
+    /// Asks the other replicas of this shard's partitions for the events that it lacks.
+    pub(crate) fn ask_for_missing(cx: &mut Context<'_>) {
+        if cx.is(Condition::Stalled) {
+            return;
+        }
+        let view = cx.view;
+        let served =
+            cx.partitions.iter().filter(|it| it.may(Duty::ServeFeed) && view.serves(it.id()));
+        let clocks: Vec<_> = served.map(|it| (it.id(), it.newest(), it.clock().clone())).collect();
+        for (id, depends_on, clock) in clocks {
+            for node in view.holders(id) {
+                if !view.is_me(node) && view.reaches(node) {
+                    cx.send(depends_on, node, Envelope::Repair(id, clock.clone()).into());
+                }
+            }
+        }
     }
 
     /// Adds the report of a shard; `None` if it is malformed.

@@ -32,6 +32,7 @@ use crate::hash::PartitionId;
 use crate::shard::calls::Context;
 use crate::shard::protocol::changes::{ChangesMessage, Envelope, Poll, Start};
 use crate::shard::protocol::{Seq, ShardId};
+use crate::shard::replication::anti_entropy::AntiEntropy;
 pub use barrier::FeedBarrier;
 pub(crate) use coordinator::{ChangesOp, end_waits};
 pub(crate) use journal::Journal;
@@ -41,7 +42,7 @@ pub use summary::{resetting_cursor, summarize_cursor};
 /// Handles a message that answers no call.
 pub(crate) fn on_message(
     cx: &mut Context<'_>,
-    journal: &mut Journal,
+    (journal, anti_entropy): (&mut Journal, &mut AntiEntropy),
     from: NodeId,
     message: ChangesMessage,
 ) {
@@ -59,6 +60,7 @@ pub(crate) fn on_message(
             }
         }
         Envelope::Keep(Some(_)) => keep_journal(cx, journal),
+        Envelope::Repair(id, clock) => anti_entropy.push_recent(cx, (id, from), &clock),
         Envelope::Part(..) | Envelope::Answer { .. } | Envelope::Wake { .. } => {}
     }
 }

@@ -1,4 +1,5 @@
-//! Anti-entropy on demand: the Paxos log waits for a replica, so it is sent what it lacks at once.
+//! Anti-entropy on demand: a replica for which the Paxos log or a backup waits is sent what it
+//! lacks at once.
 
 use super::key_compare::Scope;
 use super::push::PushOp;
@@ -6,7 +7,7 @@ use super::{AntiEntropy, Pair};
 use crate::causality::{ActorExt, PartitionClock};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, Seq};
-use crate::shard::replica::Duty;
+use crate::shard::replica::{Condition, Duty};
 
 /// A record that is corrupt everywhere fails each comparison, and must not stop the log for good.
 const MERGE_ATTEMPTS_MAX: u8 = 4;
@@ -26,6 +27,28 @@ impl AntiEntropy {
             self.pairs.entry(pair).or_default().merge_attempts += 1;
         }
         false
+    }
+
+    /// Sends a replica the keys of the logged events that its clock lacks, without waiting for them
+    /// to settle. Those that a slow or distant replica is still receiving are left out.
+    pub(crate) fn push_recent(
+        &mut self,
+        cx: &mut Context<'_>,
+        pair: Pair,
+        theirs: &PartitionClock,
+    ) {
+        let (partition, node) = pair;
+        let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) else { return };
+        let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
+        if is_sending || cx.is(Condition::Stalled) || !cx.view.holders(partition).contains(&node) {
+            return;
+        }
+        let in_flight = self.backlogs.rounds_behind(node) + u32::from(!cx.view.is_near(node));
+        let missing = owned.dot_log.missing(theirs, cx.partitions.round.saturating_sub(in_flight));
+        if !missing.changes.is_empty() {
+            self.pairs.entry(pair).or_default().is_sending = true;
+            PushOp::begin(cx, self, pair, missing.changes);
+        }
     }
 
     /// Sends a replica the keys of the log's events that its clock lacks, however recent they are.

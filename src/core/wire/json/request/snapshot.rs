@@ -27,10 +27,11 @@
 //!   they form a cut. Send each a `SNAPSHOT_CHANGES` before the scan, to wait for earlier writes.
 //! * `SNAPSHOT_UNCHANGED`: lists those in which no key of the bucket has changed.
 //!
-//! A continuous backup needs two more. It also sends `"summarize":"head"` with CHANGES and
+//! A continuous backup needs three more. It also sends `"summarize":"head"` with CHANGES and
 //! `SNAPSHOT_CHANGES`, which then give the stored `head` of each paged collection, in base64.
 //!
 //! * `SNAPSHOT_BARRIER`: lists the snapshots of a cut, and in `reports` what each shard has seen.
+//! * `SNAPSHOT_REPAIR`: the same, and makes the replicas send each other what they lack.
 //! * `SNAPSHOT_PAGE`: like `SNAPSHOT_PART`, for the stored page that `cursor` names.
 
 use super::{AccessExt, Parser, unknown_command};
@@ -74,6 +75,7 @@ impl Parser<'_> {
             "SNAPSHOT_ALIGN" => CutStep::Align(self.fields.cursor()?),
             "SNAPSHOT_CONFIRM" => CutStep::Confirm(self.fields.cursor()?),
             "SNAPSHOT_BARRIER" => CutStep::Barrier,
+            "SNAPSHOT_REPAIR" => CutStep::Repair,
             _ => CutStep::Unchanged(self.bucket),
         };
         let notices = vec![Notice::Cut(CutQuestion { cut: self.snapshot_id()?, step })];
