@@ -254,7 +254,8 @@ impl Builder<'_> {
             let Facts::Put { minted: Some(dot), held, .. } = &self.events[id.0].facts else {
                 continue;
             };
-            if !self.focus.dots.contains(dot) {
+            let has_key = self.keys[id.0].iter().any(|key| self.focus.keys.contains(key));
+            if !has_key || !self.focus.dots.contains(dot) {
                 continue;
             }
             rows.push(*row);

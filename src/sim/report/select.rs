@@ -28,7 +28,7 @@ pub(super) struct Focus {
     /// The versions that the violation names.
     pub(super) dots: BTreeSet<Dot>,
     /// The keys of those versions, or else of the scenario's steps.
-    keys: BTreeSet<Key>,
+    pub(super) keys: BTreeSet<Key>,
     /// Their values, formatted as in request text.
     values: Vec<String>,
 }
@@ -49,14 +49,20 @@ impl Focus {
         let found = (0..).zip(events).find(|(_, event)| event.kind == "violation");
         if let Some((index, event)) = found {
             let dots = names.named_in(&event.text);
-            let named = event.keys.first().filter(|key| !key.bytes.is_empty()).cloned();
+            let named = event.keys.first().filter(|key| !key.bytes.is_empty());
+            let named = named.map(|key| with_stored_bucket(events, key));
+            let mut minted = minted_of(events, &dots);
+            // Each partition numbers its dots anew, so other keys may have equal ones.
+            let is_own = |event: &TraceEvent| event.keys.first() == named;
+            let own: Vec<Dot> = minted.iter().filter(|it| is_own(it.0)).map(|it| it.1).collect();
+            minted.retain(|(event, dot, _)| is_own(event) || !own.contains(dot));
             let key = named
-                .or_else(|| key_of_dots(events, &dots))
+                .or_else(|| minted.first()?.0.keys.first())
+                .cloned()
                 .or_else(|| most_put(events, keys, &BTreeSet::new()))
                 .unwrap_or_else(|| Key::plain(""));
-            let minted = minted_of(events, &dots);
-            let keys = minted.iter().flat_map(|(event, _)| event.keys.clone()).collect();
-            let values = minted.iter().filter_map(|(_, value)| value.clone()).collect();
+            let keys = minted.iter().flat_map(|(event, ..)| event.keys.clone()).collect();
+            let values = minted.iter().filter_map(|(.., value)| value.clone()).collect();
             return Self { key, violation: Some(EventId(index)), dots, keys, values };
         }
         let named: BTreeSet<&Key> =
@@ -75,22 +81,30 @@ impl Focus {
     }
 }
 
-fn key_of_dots(events: &[TraceEvent], dots: &BTreeSet<Dot>) -> Option<Key> {
-    minted_of(events, dots).first().and_then(|(event, _)| event.keys.first().cloned())
+/// The key that a violation means. The oracles of Redis clients name it without its bucket.
+fn with_stored_bucket<'a>(events: &'a [TraceEvent], named: &'a Key) -> &'a Key {
+    let keys = events.iter().filter(|event| event.kind == "put").flat_map(|event| &event.keys);
+    keys.filter(|&key| key == named || key.bytes == named.bytes && !key.bucket.is_internal())
+        .min_by_key(|&key| key != named)
+        .unwrap_or(named)
 }
 
-/// The events that minted these versions, with their values.
+/// The events that minted these versions, with their dots and values.
 fn minted_of<'a>(
     events: &'a [TraceEvent],
     dots: &BTreeSet<Dot>,
-) -> Vec<(&'a TraceEvent, Option<String>)> {
+) -> Vec<(&'a TraceEvent, Dot, Option<String>)> {
     let mut found = Vec::new();
     for event in events {
         if let Facts::Put { minted: Some(dot), held, .. } = &event.facts
             && dots.contains(dot)
         {
             let value = held.iter().find(|(held, _)| held == dot);
-            found.push((event, value.map(|(_, value)| format!("={} ", value.escape_ascii()))));
+            found.push((
+                event,
+                *dot,
+                value.map(|(_, value)| format!("={} ", value.escape_ascii())),
+            ));
         }
     }
     found
@@ -205,7 +219,8 @@ pub(super) fn select(
     Selection { left_out: told - ids.len(), ids, keys }
 }
 
-/// The focus key, and other keys whose events fit within the row limit.
+/// The focus key, and other keys whose events fit within the row limit. A violation gets all of
+/// those or none, because an arbitrary few would only hide its own events.
 fn wanted<'a>(
     events: &[TraceEvent],
     keys: &'a [Vec<Key>],
@@ -219,6 +234,9 @@ fn wanted<'a>(
     let mut room = rows_max.saturating_sub(events.iter().filter(|event| befalls(event)).count());
     room = room.saturating_sub(counts.remove(&focus.key).unwrap_or_default());
     let mut wanted: BTreeSet<&Key> = focus.keys.iter().chain([&focus.key]).collect();
+    if focus.violation.is_some() && counts.values().sum::<usize>() > room {
+        return wanted;
+    }
     for (key, count) in counts {
         if count <= room {
             room -= count;

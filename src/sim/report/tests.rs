@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use peerage_core::api::Level;
-use peerage_core::hash::Key;
+use peerage_core::causality::{Actor, Dot};
+use peerage_core::hash::{BucketId, Key};
 use serde_json::Value;
 
 use super::*;
+use crate::trace::Trace;
+use crate::trace::payload::{Details, Facts};
 use crate::{
     Action, Context, Expectation, Fault, Operation, Options, Request, Scenario, Step, run,
 };
@@ -205,4 +208,22 @@ fn a_long_report_omits_its_oldest_events_and_says_so() {
     assert!(short.violation.is_some());
     let text = timeline::text(&short);
     assert!(text.contains(&format!("earlier events omitted: {}", short.left_out)));
+}
+
+#[test]
+fn a_report_finds_the_bucket_of_its_key_and_ignores_equal_dots_of_other_keys() {
+    let (mut outcome, dot) = (broken(), Dot { actor: Actor(u64::MAX), seq: 9 });
+    let key = Key::new(BucketId::named("db1"), "meant".into());
+    outcome.trace = Trace::new(true);
+    for key in [Key::plain("other"), key.clone()] {
+        let facts =
+            Facts::Put { minted: Some(dot), learnt: vec![dot], replaced: vec![], held: vec![] };
+        let details = Details { text: String::new(), keys: vec![key], facts };
+        outcome.trace.keep(0, Some(0).into(), "put", || details);
+    }
+    let details = Details { keys: vec![Key::plain("meant")], ..Details::text(dot.to_string()) };
+    outcome.trace.keep(0, None.into(), "violation", || details);
+    let events = outcome.trace.events();
+    let focus = select::Focus::of(&outcome, &select::keys_of(events), &names::Names::of(events));
+    assert_eq!((focus.key, focus.keys), (key.clone(), BTreeSet::from([key])));
 }
