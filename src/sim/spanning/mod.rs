@@ -10,6 +10,7 @@
 
 mod checker;
 pub(super) mod cuts;
+mod missed_deletes;
 mod model;
 mod operation;
 pub(super) mod weak_writes;

@@ -5,7 +5,8 @@
 //!
 //! - SP3: the transaction does not undo that write.
 //!
-//! A `DEL` at `one` removes only what its replica has heard of. So a fault may excuse it.
+//! A `DEL` at `one` removes only what its replica has heard of. So it is excused during a fault,
+//! and if neither it nor the transaction knew of the other (`missed_deletes.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,6 +16,7 @@ use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 use rand::RngExt as _;
 
+use super::missed_deletes::Witness;
 use super::{RECOVERY_US, last_reply, may_begin, step_us};
 use crate::account::LOST_WRITE;
 use crate::clients::Clients;
@@ -23,12 +25,15 @@ use crate::clients::io::Io;
 use crate::oracle::ledger::Event;
 use crate::resp::replies::Reply;
 use crate::resp::{Words, words};
-use crate::world::{Family, SimEvent, World};
+use crate::world::{Family, Place, SimEvent, World};
 
 const NOT_UNDONE: &str = "SP3 a transaction undoes no write at one";
 const UNHEARD: &str = "during a fault, a delete at one missed a transaction";
+const UNAWARE: &str = "a delete at one and a transaction ran before either heard of the other";
 pub(crate) const CONNECTIONS: usize = 2;
 const PREFIX: &str = "log:weak";
+/// Ends the name of the transaction's first key.
+const HOME: &str = ":home";
 /// The value that the script writes.
 const CHANGED: &str = "changed";
 const SCRIPT: &str = "redis.call('incr', KEYS[1]) if redis.call('get', KEYS[2]) == 'first' then \
@@ -66,11 +71,31 @@ struct Trial {
     changed_us: Option<u64>,
     /// The plain writes of the key.
     events: BTreeSet<Event>,
+    is_committed: bool,
+    witness: Option<Witness>,
 }
 
 impl WeakWriters {
     pub(crate) fn new(connections: Range<usize>) -> Self {
         Self { connections, ..Self::default() }
+    }
+
+    /// Sees the records that a node puts.
+    pub(crate) fn on_put(&mut self, place: Place, records: &[Box<Record>], now_us: u64) {
+        let Some(last) = self.trials.len().checked_sub(1) else { return };
+        for record in records {
+            let named = trial_of(&record.key).filter(|it| it.0 <= last);
+            // A vote matters only before the delete, and so before the next trial.
+            let trial = &mut self.trials[named.map_or(last, |it| it.0)];
+            match named {
+                Some((_, true)) => trial.on_home_put(record),
+                Some((_, false)) => trial.on_key_put(record, now_us),
+                None => {}
+            }
+            if let Some(witness) = &mut trial.witness {
+                witness.on_put(place, record);
+            }
+        }
     }
 
     fn send(&mut self, io: &mut Io<'_>, index: usize, step: Step, level: &str, command: Words) {
@@ -82,7 +107,8 @@ impl WeakWriters {
     }
 
     fn begin_race(&mut self, io: &mut Io<'_>, key: &str) {
-        let command = ["EVAL", SCRIPT, "2", &format!("{key}:home"), key, CHANGED].map(String::from);
+        let command =
+            ["EVAL", SCRIPT, "2", &format!("{key}{HOME}"), key, CHANGED].map(String::from);
         self.send(io, 0, Step::Transact, "quorum", command.to_vec());
         let client = self.connections.start + 1;
         let delay_us =
@@ -138,21 +164,29 @@ impl ClientFamily for WeakWriters {
     fn end(&mut self, _io: &mut Io<'_>) {
         self.steps = [None; CONNECTIONS];
     }
-
-    fn observe(&mut self, record: &Record, now_us: u64) {
-        let name = record.key.bytes.strip_prefix(PREFIX.as_bytes());
-        let number = name.and_then(|it| str::from_utf8(it).ok()?.parse::<usize>().ok());
-        let number = number.filter(|_| !record.key.bucket.is_internal());
-        let Some(trial) = number.and_then(|it| self.trials.get_mut(it)) else { return };
-        let plain = record.dots.iter().filter(|dot| !dot.actor.is_log());
-        trial.events.extend(plain.map(|&dot| (record.partition, dot)));
-        if record.object.entries.iter().any(|it| it.payload == CHANGED) {
-            trial.changed_us.get_or_insert(now_us);
-        }
-    }
 }
 
 impl Trial {
+    fn on_key_put(&mut self, record: &Record, now_us: u64) {
+        let plain = record.dots.iter().filter(|dot| !dot.actor.is_log());
+        self.events.extend(plain.map(|&dot| (record.partition, dot)));
+        if record.object.entries.iter().any(|it| it.payload == CHANGED) {
+            self.changed_us.get_or_insert(now_us);
+        }
+        if self.deletes {
+            self.witness.get_or_insert_with(|| Witness::of(record));
+        }
+    }
+
+    fn on_home_put(&mut self, record: &Record) {
+        if !record.object.entries.is_empty()
+            && !std::mem::replace(&mut self.is_committed, true)
+            && let Some(witness) = &mut self.witness
+        {
+            witness.on_commit(record.partition);
+        }
+    }
+
     /// Whether the transaction's value may be the key's last.
     fn may_stay_changed(&self, world: &mut World) -> bool {
         let Some(changed_us) = self.acknowledged_us.and(self.changed_us) else {
@@ -164,13 +198,21 @@ impl Trial {
         };
         let (from_us, to_us) = (self.began_us.saturating_sub(RECOVERY_US), changed_us + HEARING_US);
         let was_calm = truth.health.after_calm(from_us, to_us - from_us) == Some(to_us);
-        self.deletes && env.books.excuses(UNHEARD, !was_calm)
+        env.books.excuses(UNAWARE, self.witness.as_ref().is_some_and(Witness::missed_each_other))
+            || self.deletes && env.books.excuses(UNHEARD, !was_calm)
             || env.books.excuses(LOST_WRITE, self.events.iter().any(is_lost))
     }
 }
 
 fn key(trial: usize) -> String {
     format!("{PREFIX}{trial}")
+}
+
+/// The number of the trial that uses a key, and whether that is the transaction's first key.
+fn trial_of(key: &Key) -> Option<(usize, bool)> {
+    let name = key.bytes.strip_prefix(PREFIX.as_bytes()).filter(|_| !key.bucket.is_internal())?;
+    let name = str::from_utf8(name).ok()?;
+    Some((name.trim_end_matches(HOME).parse().ok()?, name.ends_with(HOME)))
 }
 
 /// Reads the key of every trial from the healed cluster.
@@ -195,5 +237,26 @@ pub(super) fn check_final_state(world: &mut World) {
             let text = format!("the transaction's value remains after {trial:?}");
             world.truth.history.violate(NOT_UNDONE, &Key::plain(key(number)), text);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::UNAWARE;
+    use crate::{OutcomeExt, Scenario, run};
+
+    /// Two replicas decide a round long before the third hears of it. Most seeds have such a trial.
+    #[test]
+    fn a_far_replica_misses_a_transaction_without_any_fault() {
+        let text = "name = 'far'\nnodes = 3\nduration = '40s'\n\
+                    cluster.partitions = 1\nrandom.spanning = 1\n\
+                    [[site]]\nname = 'eu'\nnodes = ['n1', 'n2']\nlatency = '20ms'\n\
+                    [[site]]\nname = 'us'\nnodes = ['n3']\nlatency = '20ms'\n";
+        assert!((2..30).any(|seed| {
+            let scenario = Scenario::from_toml(&format!("seed = {seed}\n{text}")).unwrap();
+            let outcome = run(scenario, false);
+            assert_eq!(outcome.violations, []);
+            outcome.account().exemptions.contains_key(UNAWARE)
+        }));
     }
 }

@@ -447,6 +447,7 @@ impl World {
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
             Effect::Put(shard, seq, batch) => {
                 self.clients.observe(&batch.records, self.env.now_us);
+                self.clients.weak_writers.on_put(place, &batch.records, self.env.now_us);
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
             }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use super::log::stored::State;
 use super::results;
 use crate::api::RequestId;
-use crate::causality::{Dot, Entry, RoundId};
-use crate::hash::PartitionId;
+use crate::causality::{Dot, Entry, Object, RoundId};
+use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::consensus::{Ballot, Body};
-use crate::shard::protocol::{Message, ReplicaItem};
+use crate::shard::protocol::ledger::Ledger;
+use crate::shard::protocol::{ACCEPTOR_BUCKET, Message, ReplicaItem};
 use crate::shard::replica::Record;
 
 /// An entry that a replica has accepted.
@@ -74,6 +75,29 @@ impl ShownRound {
             rounds.push(shown(append.ballot.round_id(*serial), false));
         }
         rounds
+    }
+
+    /// Those that give `key` a value, in a record of that key, of the ledger, or of a vote.
+    pub fn stored_in(record: &Record, key: &Key) -> Vec<Self> {
+        let mut ids = Vec::new();
+        let mut add = |stored: &Key, object: &Object| {
+            if stored == key {
+                ids.extend(object.entries.iter().filter_map(Entry::round));
+            } else if Ledger::is_key(stored) {
+                let intents = Ledger::of(object).unwrap_or_default().intents;
+                let locks = intents.iter().flat_map(|intent| &intent.locks);
+                ids.extend(locks.filter(|it| it.token == key.token).filter_map(|it| it.round));
+            }
+        };
+        if record.key.bucket != ACCEPTOR_BUCKET {
+            add(&record.key, &record.object);
+        } else if let Some(vote) = AcceptedEntry::of(record) {
+            for item in &vote.items {
+                add(&item.key, &item.object);
+            }
+        }
+        let shown = |id| Self { partition: record.partition, id, has_entry: true };
+        ids.into_iter().map(shown).collect()
     }
 
     pub fn is_same_round(self, other: Self) -> bool {

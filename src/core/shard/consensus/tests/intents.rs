@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::api::collection::Kind;
 use crate::api::transaction::Arrival;
-use crate::api::{Fault, Known};
+use crate::api::{Consistency, Fault, Known};
 use crate::causality::Actor;
 use crate::limits::{INTENT_PATIENCE_MS, INTENTS_MAX};
 use crate::shard::calls::log_requests::submit_step;
@@ -18,7 +18,7 @@ use crate::shard::protocol::steps::{
 };
 use crate::shard::protocol::{Copies, LEDGER_BUCKET, Origin, Output, Ticket, encode};
 use crate::shard::replica::Table;
-use crate::shard::tests::harness::world::Open;
+use crate::shard::tests::harness::world::{Open, delete};
 use crate::time::Hlc;
 
 const COORDINATOR: usize = 2;
@@ -247,6 +247,34 @@ fn a_plain_write_is_never_acknowledged_beside_a_prepare_that_has_missed_it() {
         assert_eq!(count(&world.call(0, increment())), 21, "seed {seed}");
     }
     assert_eq!(outcomes.len(), 2);
+}
+
+/// If neither has, the replicas see the same as if the transaction had begun after the delete.
+#[test]
+fn a_delete_at_one_outlasts_an_intent_if_either_has_heard_of_the_other() {
+    for (hears_intent, hears_delete) in [(true, false), (false, true), (false, false)] {
+        let (world, links) = (&mut two_logs(), [(0, 1), (1, 2)]);
+        let attempt = Attempt::read(world, born(1));
+        world.cut.extend(links.into_iter().filter(|_| !hears_intent));
+        assert!(attempt.prepare(world, "10"));
+        pass(world, 5);
+        world.cut = links.into_iter().filter(|_| !hears_delete).collect();
+        let mut request = delete(&counter());
+        request.set_consistency(Consistency::One);
+        let ticket = world.ask(1, 0, request);
+        assert!(reply_to(world, ticket).has_written());
+        let has_marker = world.table(1, &counter()).holds(&counter()).ctx.has_retry_markers();
+        pass(world, 5);
+        assert_eq!((has_marker, value(world, 0).is_none()), (hears_intent, hears_delete));
+
+        attempt.resolve(world, Resolution::Commit);
+        world.cut.clear();
+        pass(world, 10_000);
+        let expected = (!hears_intent && !hears_delete).then_some("10");
+        for node in 0..3 {
+            assert_eq!(value(world, node).as_deref(), expected, "{hears_intent} {hears_delete}");
+        }
+    }
 }
 
 #[test]
