@@ -225,6 +225,9 @@ pub const EXPIRED_RECORDS_MAX: usize = 256;
 
 /// Default read timeout, in milliseconds.
 pub const READ_TIMEOUT_MS: u32 = 1_000;
+/// Default timeout of a scan or count, in milliseconds. It waits for any unfinished transaction in
+/// its bucket, so it must outlast one.
+pub(crate) const SCAN_TIMEOUT_MS: u32 = 3_500;
 /// Default write timeout, in milliseconds. A write that has started by then ends with
 /// `outcome_unknown`.
 pub const WRITE_TIMEOUT_MS: u32 = 2_000;

@@ -68,6 +68,8 @@ impl Request {
             crate::limits::WRITE_TIMEOUT_MS
         } else if matches!(op, Op::Search(_)) {
             crate::limits::SEARCH_TIMEOUT_MS
+        } else if matches!(op, Op::Scan(_) | Op::Count { .. }) {
+            crate::limits::SCAN_TIMEOUT_MS
         } else {
             crate::limits::READ_TIMEOUT_MS
         };

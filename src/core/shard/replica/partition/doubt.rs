@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::causality::NodeId;
 use crate::hash::Token;
-use crate::limits::READ_TIMEOUT_MS;
+use crate::limits::SCAN_TIMEOUT_MS;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
 use crate::shard::protocol::{Message, PageOf, remaining_ms_floor};
@@ -98,7 +98,7 @@ impl HeldReads {
     pub(crate) fn release(&mut self, owned: &Partition, now: Mono) -> Vec<(NodeId, Message)> {
         let (mut released, current) = (Vec::new(), owned.doubt.entry_id());
         for mut read in std::mem::take(&mut self.0) {
-            let timeout_ms = read.message.left_ms().unwrap_or(READ_TIMEOUT_MS);
+            let timeout_ms = read.message.left_ms().unwrap_or(SCAN_TIMEOUT_MS);
             let left_ms = remaining_ms_floor(now, read.since.plus_ms(timeout_ms.into()));
             read.entry = read.entry.or(current);
             let is_same = owned.doubt.is_total || read.entry == current;

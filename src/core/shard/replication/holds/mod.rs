@@ -24,7 +24,7 @@ use std::mem;
 use crate::api::Cause;
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
-use crate::limits::READ_TIMEOUT_MS;
+use crate::limits::SCAN_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::held::{Held, HeldRequest, Wait, Waits};
@@ -56,7 +56,8 @@ pub(crate) fn unless_locked(cx: &mut Context<'_>, from: NodeId, read: Message) -
     });
     let Some(wait) = wait else { return Some(read) };
     sometimes!("a read waited for an intent");
-    let left_ms = read.left_ms().unwrap_or(READ_TIMEOUT_MS);
+    // Only a count carries no timeout.
+    let left_ms = read.left_ms().unwrap_or(SCAN_TIMEOUT_MS);
     hold(cx, from, HeldRequest::Read(Box::new(read)), [wait].into(), left_ms);
     None
 }

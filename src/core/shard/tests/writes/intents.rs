@@ -187,6 +187,19 @@ fn a_count_waits_for_an_intent() {
 }
 
 #[test]
+fn a_count_outlasts_a_transaction_that_takes_all_its_time() {
+    let mut world = commit(cluster(3, 1), &["DEL"]);
+    world.crash(COORDINATOR);
+    world.cut.retain(|&(low, _)| low != COORDINATOR);
+    world.restart(COORDINATOR);
+    let ticket = world.ask(COORDINATOR, 0, Request::new(Op::Count { bucket: BucketId::default() }));
+    pass(&mut world, crate::limits::WRITE_TIMEOUT_MS.into());
+    assert_eq!(world.replies.get(&ticket), None);
+    heal(&mut world);
+    assert_eq!(world.replies[&ticket], Reply::Count(1));
+}
+
+#[test]
 fn a_quorum_write_is_acknowledged_after_the_transaction_even_if_that_only_read_its_key() {
     let items = vec![Item::new(locked(), "7"), Item::new(key_in(4, "free"), "8")];
     let batch = Request::new(Op::Batch { items, kind: BatchKind::Any });
