@@ -100,7 +100,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     };
     match keyspace.take_stop() {
         // Every command of the run would be repeated for each such key.
-        Some(Stop::Missing(_)) if transaction.is_run() => {
+        Some(Stop::Missing(_)) if transaction.is_run() && !keyspace.allows_reruns => {
             Err(aborted(String::from("a script used a key that it did not declare")).into())
         }
         Some(Stop::Missing(mut keys)) => {

@@ -11,6 +11,7 @@ use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
+use crate::redis::transaction::is_spanning_script;
 use crate::wire::check;
 
 /// In a single-partition bucket a connection has one run in flight, so that may be longer.
@@ -92,9 +93,12 @@ impl Call {
         if !may_use_log {
             role = (role == Role::Read).then_some(Role::PageRead)?;
         }
+        let may_span = is_ordered && role != Role::VersionedSet
+            || role == Role::Script
+                && self.transaction().is_some_and(|it| it.spans(layout.partitions));
         let target = Target {
             bucket: layout.placed(key.bucket),
-            partition: (!is_ordered || role == Role::VersionedSet).then_some(partition),
+            partition: (!may_span).then_some(partition),
             level: (!request.by_policy).then_some(request.level),
             chosen_timeout_ms: request.is_timeout_chosen.then_some(request.left_ms),
         };
@@ -139,7 +143,7 @@ impl Call {
                 Command::Transaction(it)
                     if it.watched.is_empty()
                         && it.scope.is_none()
-                        && !it.spans(layout.partitions) =>
+                        && (!it.spans(layout.partitions) || is_spanning_script(it, layout)) =>
                 {
                     (it.keys.first()?, if it.has_script { Role::Script } else { Role::Write })
                 }

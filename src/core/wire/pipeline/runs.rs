@@ -22,6 +22,8 @@
 //! It never contains a key's last `SET`, a `GET` after its last write, or a command with a request
 //! id, a session or a convergent bucket.
 //!
+//! Scripts that declare keys of several partitions form runs of their own, which may use any key.
+//!
 //! In a linearizable bucket every call waits for the one before it. There a run may span
 //! partitions, and contain any Redis command on keys that has no request id, session or `WATCH`. Of
 //! newline-JSON it takes plain `SET`s of different keys in one partition.

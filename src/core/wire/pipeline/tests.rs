@@ -207,6 +207,18 @@ fn a_script_runs_alone_until_a_reply_shows_that_it_is_confined() {
 }
 
 #[test]
+fn scripts_across_partitions_share_a_request_only_with_each_other() {
+    let mut driver = at_level_5(false);
+    driver.send(&format!("{}EVALSHA s 1 a|EVALSHA s 2 a b", "EVALSHA s 2 a b|".repeat(5)));
+    for (first, scripts) in [(0, 1), (1, 4), (5, 1), (6, 1)] {
+        assert_eq!(driver.running(), [first]);
+        let result = Evaluated::of(Value::Array(vec![Value::Null; scripts]));
+        driver.pipeline.on_reply(driver.in_flight.remove(0), Box::new(result.into_reply()));
+        assert_eq!(std::iter::from_fn(|| driver.pipeline.pop_ready()).count(), scripts);
+    }
+}
+
+#[test]
 fn reads_of_one_key_take_turns_and_share_a_request() {
     let mut driver = at_level_5(false);
     driver.send("LINDEX a -1");

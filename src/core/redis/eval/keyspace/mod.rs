@@ -51,6 +51,8 @@ pub(crate) struct Keyspace<'k> {
     is_large: bool,
     /// The missing keys, in the order of their first use.
     missing: Vec<Key>,
+    /// Whether commands that share a commit may all run again for the missing keys.
+    pub(super) allows_reruns: bool,
     undeclared: Option<&'k mut KeySource<'k>>,
     pub(super) buckets: Option<&'k BucketSource<'k>>,
     pages: Loader<'k>,
@@ -141,6 +143,7 @@ impl<'k> Keyspace<'k> {
             is_large: states.len() > BATCH_KEYS_MAX,
             keys: states,
             missing: Vec::new(),
+            allows_reruns: false,
             undeclared: None,
             buckets: None,
             pages: Loader::default(),
@@ -179,6 +182,12 @@ impl<'k> Keyspace<'k> {
     /// Lets it move keys to other databases.
     pub(crate) fn with_buckets(mut self, source: &'k BucketSource<'k>) -> Self {
         self.buckets = Some(source);
+        self
+    }
+
+    /// Lets commands that share a commit ask for missing keys, which otherwise abort them.
+    pub(crate) fn with_reruns(mut self, are_allowed: bool) -> Self {
+        self.allows_reruns = are_allowed;
         self
     }
 

@@ -9,18 +9,21 @@ use super::fetches::Fetches;
 use super::scouting::{Reach, guess_keys};
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
-use crate::api::{Command, Page, Reply};
+use crate::api::{Command, Page, Reply, Transaction};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
 use crate::redis::notifications::KeyEvent;
-use crate::redis::{Evaluated, aborted, cannot_list, eval};
+use crate::redis::transaction::has_only_scripts;
+use crate::redis::{Evaluated, aborted, cannot_list, eval, run_too_long};
 use crate::shard::calls::Context;
 use crate::shard::consensus::answer_too_long;
 use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
 
 /// The steps that a run is charged to the shard's turn for each key that it loads.
 const KEY_STEPS: u64 = 20;
+/// How often scripts that share a commit may miss keys. Each time, all of them run again.
+const SHARED_MISSES_MAX: usize = 8;
 
 /// What an attempt will do and reply if the keys that it has read are unchanged.
 #[derive(Debug)]
@@ -127,6 +130,12 @@ pub(super) fn evaluate(
         Ok(plan) => return Some(plan),
         Err(Stop::Aborted(fault)) => Err(fault),
         Err(Stop::Unlisted) => Err(cannot_list()),
+        Err(Stop::Missing(_))
+            if fetches.misses.len() >= SHARED_MISSES_MAX
+                && transaction.is_some_and(Transaction::is_run) =>
+        {
+            Err(run_too_long())
+        }
         Err(Stop::Missing(mut keys)) => {
             if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {
                 keys.append(&mut guess_keys(cx, (script, environment), fetches, reach));
@@ -187,6 +196,7 @@ impl Run<'_, '_> {
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)
+            .with_reruns(matches!(command, Command::Transaction(it) if has_only_scripts(it)))
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = run_command(&mut keyspace, command, fetches);
         let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;

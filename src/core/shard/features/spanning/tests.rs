@@ -8,9 +8,12 @@ use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
 use crate::limits::{BATCH_KEYS_MAX, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
 use crate::redis::transaction::Builder;
-use crate::redis::{Arguments, Evaluated, Value, commands};
+use crate::redis::{Arguments, Evaluated, Value, commands, run_too_long};
 use crate::shard::SpanningCounts;
 use crate::shard::tests::harness::world::{Faults, World};
+
+/// Draws a number, and stores it under a key that it has not declared.
+const ADD_JOB: &str = "EVAL local~n=redis.call('incr','a')~return~redis.call('incrby',n,n) 2 a b";
 
 fn cluster(partitions: u16, sync_us: u64) -> World {
     let faults = Faults { delay_us: 200, sync_us, ..Faults::default() };
@@ -33,6 +36,17 @@ fn watching(watched: BTreeMap<Key, Vec<Dot>>, lines: &str) -> Request {
 
 fn multi(lines: &str) -> Request {
     watching(BTreeMap::new(), lines)
+}
+
+/// A single command, or a run of several.
+fn without_multi(lines: &str) -> Request {
+    let mut request = multi(lines);
+    if let Op::Conditional(command) = &mut request.op
+        && let Command::Transaction(transaction) = &mut **command
+    {
+        transaction.is_block = false;
+    }
+    request
 }
 
 fn value(reply: &Reply) -> Value {
@@ -179,6 +193,18 @@ fn a_script_that_fails_on_absent_keys_needs_few_rounds_to_find_many() {
     world.faults.delay_us = 10_000;
     let request = Request { left_ms: 500, is_timeout_chosen: true, ..multi(sum) };
     assert_eq!(value(&world.call(0, request)), numbers([20_100]));
+}
+
+#[test]
+fn a_run_of_scripts_fetches_undeclared_keys_unless_that_takes_many_rounds() {
+    let mut world = cluster(16, 200);
+    let reply = world.call(0, without_multi(&[ADD_JOB; 3].join(" | ")));
+    assert_eq!((value(&reply), counts(&world, 0).commits), (numbers([1, 2, 3]), 1));
+    run(&mut world, "EVAL for~i=3,20~do~redis.call('set',i,i+1)~end 0");
+    let follow = "EVAL redis.call('set','a',redis.call('get',redis.call('get','a'))) 2 a b";
+    let reply = world.call(0, without_multi(&[follow; 15].join(" | ")));
+    assert_eq!(reply, Reply::Fault(run_too_long()));
+    assert_eq!(run(&mut world, "INCR a"), numbers([4]));
 }
 
 #[test]
