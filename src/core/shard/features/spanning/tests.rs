@@ -207,6 +207,45 @@ fn a_run_of_scripts_fetches_undeclared_keys_unless_that_takes_many_rounds() {
     assert_eq!(run(&mut world, "INCR a"), numbers([4]));
 }
 
+/// The replies to requests that reach one node together.
+fn at_once(world: &mut World, requests: impl IntoIterator<Item = Request>) -> Vec<Reply> {
+    let tickets: Vec<_> = requests.into_iter().map(|it| world.ask(0, 0, it)).collect();
+    pass(world, WRITE_TIMEOUT_MS.into());
+    tickets.iter().map(|ticket| world.replies[ticket].clone()).collect()
+}
+
+#[test]
+fn scripts_that_wait_for_one_key_share_a_commit_and_get_their_own_results() {
+    let (mut world, pair) = (cluster(16, 200), [ADD_JOB; 2].join(" | "));
+    let lines = [ADD_JOB, ADD_JOB, &pair, "EVAL return{err='NO~luck'} 2 a b", ADD_JOB];
+    let values: Vec<_> = at_once(&mut world, lines.map(without_multi)).iter().map(value).collect();
+    let (number, error) = (Value::Integer, Value::Error(String::from("NO luck")));
+    assert_eq!(values, [number(1), number(2), numbers([3, 4]), error, number(5)]);
+    assert_eq!(counts(&world, 0), SpanningCounts { commits: 2, conflicts: 0, aborts: 0 });
+    // One runs at once, and the others need two groups.
+    at_once(&mut world, vec![without_multi(ADD_JOB); 200]);
+    assert_eq!((counts(&world, 0).commits, run(&mut world, "INCR a")), (5, numbers([206])));
+}
+
+#[test]
+fn a_script_that_passes_a_limit_fails_without_the_others_of_its_group() {
+    let mut world = cluster(16, 200);
+    let too_long = "EVAL redis.call('incr','a')~redis.call('setrange','b',5000,'x') 2 a b";
+    let replies = at_once(&mut world, [ADD_JOB, ADD_JOB, too_long, ADD_JOB].map(without_multi));
+    let failed: Vec<_> = replies.iter().map(|it| matches!(it, Reply::Fault(_))).collect();
+    assert_eq!(failed, [false, false, true, false]);
+    assert_eq!(run(&mut world, "INCR a | EXISTS b"), numbers([4, 0]));
+}
+
+#[test]
+fn a_script_with_a_request_id_joins_no_group_and_so_takes_effect_once() {
+    let (mut world, plain) = (cluster(16, 200), without_multi(ADD_JOB));
+    let named = Request { request_id: Some(RequestId(1 << 64)), ..plain.clone() };
+    let replies = at_once(&mut world, [plain.clone(), plain, named.clone()]);
+    assert_eq!(value(&world.call(1, named)), value(&replies[2]));
+    assert_eq!(run(&mut world, "INCR a"), numbers([4]));
+}
+
 #[test]
 fn a_retry_gets_the_first_result_although_that_has_changed_its_watched_key() {
     let mut world = cluster(16, 200);
