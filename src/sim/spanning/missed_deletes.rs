@@ -2,27 +2,58 @@
 //!
 //! The transaction's value then stays, although no serial order explains that. The replicas cannot
 //! tell it from a write that began after the delete, and such a write must not be lost. The verdict
-//! rests on the order in which each replica stores records, and never on the delete's own markers.
+//! rests on each replica's messages and records, and never on the delete's own markers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use peerage_core::api::Cause;
 use peerage_core::causality::ActorExt;
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::shard::{Record, ShownRound};
+use peerage_core::shard::{Input, Message, Record, ShownRound};
 
+use super::weak_writes::PREFIX;
 use crate::world::Place;
 
-/// What the replicas of one key have stored.
+/// A message or a record that shows a round to a replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contact {
+    round: ShownRound,
+    is_sent: bool,
+}
+
+/// When a replica first met a round, and whether it could have told the leader of the delete.
+#[derive(Debug)]
+struct FirstContact {
+    at_us: u64,
+    had_delete: bool,
+}
+
+impl Contact {
+    pub(crate) fn sent(message: &Message) -> Vec<Self> {
+        Self::all_in(message, true)
+    }
+
+    pub(crate) fn handled(input: &Input) -> Vec<Self> {
+        let Input::Peer { message, .. } = input else { return Vec::new() };
+        Self::all_in(message, false)
+    }
+
+    fn all_in(message: &Message, is_sent: bool) -> Vec<Self> {
+        let rounds = ShownRound::all_in(message, PREFIX.as_bytes());
+        rounds.into_iter().map(|round| Self { round, is_sent }).collect()
+    }
+}
+
+/// What the replicas of one key have heard and stored.
 #[derive(Debug)]
 pub(super) struct Witness {
     key: Key,
     partition: PartitionId,
     /// Whether the key is absent, for each replica.
     is_absent: BTreeMap<Place, bool>,
-    /// The rounds in the votes, intents and values that were stored before the delete.
-    known: BTreeSet<(Place, ShownRound)>,
-    deleter: Option<Place>,
+    contacts: BTreeMap<(Place, ShownRound), FirstContact>,
+    /// The replica that led the delete, and the time of that turn.
+    deleter: Option<(Place, u64)>,
     /// The round of the transaction's value, once a replica has applied it.
     round: Option<ShownRound>,
     /// Whether a majority had the delete when the home committed, so that the resolve has read it.
@@ -35,18 +66,27 @@ impl Witness {
             key: first.key.clone(),
             partition: first.partition,
             is_absent: BTreeMap::new(),
-            known: BTreeSet::new(),
+            contacts: BTreeMap::new(),
             deleter: None,
             round: None,
             was_deleted_at_commit: false,
         }
     }
 
+    pub(super) fn on_contact(&mut self, place: Place, mut contact: Contact, at_us: u64) {
+        // The read and the entry of a round count alike.
+        contact.round.has_entry = true;
+        // A leader has read its own copy some time before it sends.
+        let had_delete = !contact.is_sent && self.is_absent.get(&place) == Some(&true);
+        self.contacts.entry((place, contact.round)).or_insert(FirstContact { at_us, had_delete });
+    }
+
     /// Sees a record of any key.
-    pub(super) fn on_put(&mut self, place: Place, record: &Record) {
-        if record.partition == self.partition && self.deleter.is_none() {
-            let rounds = ShownRound::stored_in(record, &self.key);
-            self.known.extend(rounds.into_iter().map(|round| (place, round)));
+    pub(super) fn on_put(&mut self, place: Place, record: &Record, now_us: u64) {
+        if record.partition == self.partition {
+            for round in ShownRound::stored_in(record, &self.key) {
+                self.on_contact(place, Contact { round, is_sent: false }, now_us);
+            }
         }
         if record.key != self.key {
             return;
@@ -56,7 +96,7 @@ impl Witness {
         self.round = self.round.or_else(|| ShownRound::stored_in(record, &self.key).pop());
         let is_plain = record.dots.iter().any(|dot| !dot.actor.is_log());
         if is_absent && is_plain && record.cause == Cause::Led {
-            self.deleter.get_or_insert(place);
+            self.deleter.get_or_insert((place, now_us));
         }
     }
 
@@ -68,7 +108,12 @@ impl Witness {
     }
 
     pub(super) fn missed_each_other(&self) -> bool {
-        self.deleter.zip(self.round).is_some_and(|it| !self.known.contains(&it))
+        let Some(((deleter, deleted_us), round)) = self.deleter.zip(self.round) else {
+            return false;
+        };
+        let informed = self.contacts.iter().filter(|((_, of), it)| *of == round && it.had_delete);
+        self.contacts.get(&(deleter, round)).is_none_or(|it| it.at_us >= deleted_us)
+            && 2 * informed.count() < self.is_absent.len()
             && !self.was_deleted_at_commit
     }
 }
@@ -99,13 +144,17 @@ mod tests {
         let (node, log) = (Actor(u64::MAX), Actor(1));
         let first = record(node, Some(0), Cause::Write);
         let mut witness = Witness::of(&first);
-        (0..3).for_each(|place| witness.on_put(place, &first));
-        for (step, number) in steps.split(", ").map(|it| it.split_once(' ').unwrap()) {
+        (0..3).for_each(|place| witness.on_put(place, &first, 0));
+        let value = record(log, Some(7), Cause::Write);
+        let round = ShownRound::stored_in(&value, &value.key)[0];
+        for (now_us, step) in (1..).zip(steps.split(", ")) {
+            let (step, number) = step.split_once(' ').unwrap();
             let place = number.parse().unwrap();
             match step {
-                "delete" => witness.on_put(place, &record(node, None, Cause::Led)),
-                "replicate" => witness.on_put(place, &record(node, None, Cause::Write)),
-                "apply" => witness.on_put(place, &record(log, Some(7), Cause::Write)),
+                "delete" => witness.on_put(place, &record(node, None, Cause::Led), now_us),
+                "replicate" => witness.on_put(place, &record(node, None, Cause::Write), now_us),
+                "apply" => witness.on_put(place, &value, now_us),
+                "hear" => witness.on_contact(place, Contact { round, is_sent: false }, now_us),
                 _ => witness.on_commit(PartitionId(number.parse().unwrap())),
             }
         }
@@ -116,7 +165,9 @@ mod tests {
     fn a_value_may_stay_only_if_neither_side_knew_of_the_other() {
         assert!(is_excused("commit 1, apply 0, apply 1, delete 2, apply 2"));
         assert!(is_excused("delete 2, commit 1, replicate 1, apply 0, apply 2"));
-        assert!(is_excused("delete 2, replicate 1, commit 0, apply 0"));
+        assert!(is_excused("hear 1, delete 2, replicate 1, hear 2, commit 0, apply 0"));
+        assert!(!is_excused("delete 2, replicate 1, hear 1, hear 2, commit 0, apply 0"));
+        assert!(!is_excused("hear 2, delete 2, commit 0, apply 0"));
         assert!(!is_excused("delete 2, replicate 1, commit 1, apply 0"));
         assert!(!is_excused("commit 1, apply 2, delete 2, apply 0"));
         assert!(!is_excused("commit 1, apply 0"));

@@ -16,6 +16,7 @@ use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 use rand::RngExt as _;
 
+pub(crate) use super::missed_deletes::Contact;
 use super::missed_deletes::Witness;
 use super::{RECOVERY_US, last_reply, may_begin, step_us};
 use crate::account::LOST_WRITE;
@@ -31,7 +32,7 @@ const NOT_UNDONE: &str = "SP3 a transaction undoes no write at one";
 const UNHEARD: &str = "during a fault, a delete at one missed a transaction";
 const UNAWARE: &str = "a delete at one and a transaction ran before either heard of the other";
 pub(crate) const CONNECTIONS: usize = 2;
-const PREFIX: &str = "log:weak";
+pub(super) const PREFIX: &str = "log:weak";
 /// Ends the name of the transaction's first key.
 const HOME: &str = ":home";
 /// The value that the script writes.
@@ -85,7 +86,7 @@ impl WeakWriters {
         let Some(last) = self.trials.len().checked_sub(1) else { return };
         for record in records {
             let named = trial_of(&record.key).filter(|it| it.0 <= last);
-            // A vote matters only before the delete, and so before the next trial.
+            // A vote matters only until both clients have replies, and the next trial begins.
             let trial = &mut self.trials[named.map_or(last, |it| it.0)];
             match named {
                 Some((_, true)) => trial.on_home_put(record),
@@ -93,8 +94,14 @@ impl WeakWriters {
                 None => {}
             }
             if let Some(witness) = &mut trial.witness {
-                witness.on_put(place, record);
+                witness.on_put(place, record, now_us);
             }
+        }
+    }
+
+    pub(crate) fn on_contact(&mut self, place: Place, contact: Contact, now_us: u64) {
+        if let Some(witness) = self.trials.last_mut().and_then(|it| it.witness.as_mut()) {
+            witness.on_contact(place, contact, now_us);
         }
     }
 

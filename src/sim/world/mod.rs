@@ -445,6 +445,7 @@ impl World {
                 if self.with_clients(|clients, io| clients.receive_resp(io, client, &bytes)) => {}
             Effect::Answer(client, bytes) => self.answer(place, client, bytes),
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
+            Effect::Contact(it) => self.clients.weak_writers.on_contact(place, it, self.env.now_us),
             Effect::Put(shard, seq, batch) => {
                 self.clients.observe(&batch.records, self.env.now_us);
                 self.clients.weak_writers.on_put(place, &batch.records, self.env.now_us);

@@ -42,6 +42,7 @@ use crate::convergent::open_votes::KnownRounds;
 use crate::oracle::Statement;
 use crate::oracle::pending_calls::PendingCalls;
 use crate::search::IndexHost;
+use crate::spanning::weak_writes::Contact;
 
 /// Buffer size for a handshake message; a dialler builds several per second.
 const GREETING_BYTES: usize = 512;
@@ -85,6 +86,8 @@ pub(crate) enum Effect {
     Answer(usize, Bytes),
     /// The addresses to keep links to changed.
     Dial(BTreeSet<String>),
+    /// A shard's turn sent or handled a message of a round. It precedes the puts of that turn.
+    Contact(Contact),
     /// A shard put records.
     Put(u16, Seq, Batch),
     /// Every put of a shard up to here is durable.
@@ -302,7 +305,10 @@ impl Process {
         running.run_parts(now, shard, &self.setup, out);
         let lane = &mut running.lanes[usize::from(shard)];
         let turn = &mut self.turn;
+        let taken = lane.inbox.iter().take(costs.inputs_max());
+        out.extend(taken.flat_map(Contact::handled).map(Effect::Contact));
         let (inputs, earlier) = (lane.turn(now, costs.inputs_max(), turn), out.len());
+        out.extend(turn.messages.iter().flat_map(|it| Contact::sent(&it.1)).map(Effect::Contact));
         running.index.push(now.mono, lane.worker.take_index_jobs());
         let definitions = lane.worker.take_index_changes();
         out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
