@@ -34,7 +34,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
-use crate::shard::protocol::steps::{Action, Step};
+use crate::shard::protocol::steps::{Action, StepReply};
 use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
@@ -253,13 +253,18 @@ impl Submission {
 
     /// Whether the reply to an attempt holds for all attempts. The leader does not keep the result
     /// of a coordinator's first attempt that wrote nothing, so a retry may still write.
+    ///
+    /// Any other reply is dropped, and a refusal may follow. So it must show that nothing was done.
     fn is_final(&self, attempt: u16, reply: &Reply) -> bool {
-        let is_overtaken = self.first_retry.is_some_and(|retry| attempt < retry);
+        if self.first_retry.is_none_or(|retry| attempt >= retry) {
+            return true;
+        }
         // Likewise, only a retry of a commit looks for the result of a forgotten decision.
-        let is_commit = |step: &Step| matches!(step.action, Action::Commit { .. });
-        !is_overtaken
-            || !self.job.has_node_id() && !self.job.task.step().is_some_and(is_commit)
-            || reply.has_written()
+        if self.job.task.step().is_some_and(|it| matches!(it.action, Action::Commit { .. })) {
+            let reply = StepReply::from_reply(reply.clone());
+            return !matches!(reply, Ok(StepReply::Conflict | StepReply::WatchFailed));
+        }
+        !self.job.has_node_id() || reply.has_written()
     }
 
     /// The replica to ask. At least one can be reached.

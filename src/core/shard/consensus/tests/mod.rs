@@ -5,6 +5,7 @@ mod leaders;
 mod one_order;
 mod one_round;
 mod only_changes;
+mod repeated_commits;
 
 use super::leader::POLL_MS;
 use crate::api::{Command, Expiry, OnlyIf, Op, Reply, Request, RequestId, WriteContext};
