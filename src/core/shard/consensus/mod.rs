@@ -293,7 +293,7 @@ impl Consensus {
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
             if is_unread
-                && quorums.has_doubts()
+                && (quorums.has_doubts() || quorums.recovers_guards() && cx.view.has_level_5())
                 && let Some(owned) = cx.partitions.owned_mut(partition)
             {
                 owned.doubt.is_total = true;

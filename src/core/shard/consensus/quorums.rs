@@ -124,6 +124,11 @@ impl<'a> Quorums<'a> {
         !self.has_primary && self.current.len() >= REPLICAS_MIN
     }
 
+    /// Whether a round can outlive a restart that makes a replica forget its guard.
+    pub(super) fn recovers_guards(&self) -> bool {
+        !self.has_primary && !self.is_single()
+    }
+
     /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
     pub(super) fn allows_shortcuts(&self) -> bool {
         self.layout.has_level_4() && !self.is_changing

@@ -10,8 +10,10 @@
 //!
 //! Guards exist only in memory (`replica/partition/guard.rs`). Before its first one counts, a
 //! replica notes in its acceptor record that it has guards. After a restart it then locks every
-//! key until the log has answered a barrier. One of two replicas does not, because it must serve
-//! reads without the other. `replication/holds/` has the rule for a lost disk.
+//! key until the log has answered a barrier. One of two replicas does so only if it has an
+//! unapplied vote, so that sloppy writes go on without the other. That is enough, because every
+//! quorum includes both: a round that can still be decided has its leader's guard, or such a vote.
+//! `replication/holds/` has the rule for a lost disk.
 
 use super::Leader;
 use super::round::{Check, Round};

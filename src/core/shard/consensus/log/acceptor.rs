@@ -111,7 +111,7 @@ impl Acceptor {
 
     /// Records that a restart may make this replica forget a guard.
     pub(crate) fn note_guard(&mut self, env: &mut Env<'_, '_>) {
-        if !self.state.has_guards && env.quorums.has_doubts() {
+        if !self.state.has_guards && env.quorums.recovers_guards() {
             self.state.has_guards = true;
             self.store(env);
         }

@@ -296,13 +296,9 @@ impl Replica {
         if let Some((open, (ballot, entry))) = env.open_rounds().zip(acceptor.vote()) {
             open.on_entry(*ballot, entry);
         }
-        let has_forgotten_guard = acceptor.has_guards() && env.quorums.has_doubts();
-        if has_forgotten_guard && let Some(owned) = env.open_rounds() {
-            owned.locks.guards.assume_forgotten();
-        }
         Self {
             highest: acceptor.promised(),
-            has_forgotten_guard,
+            has_forgotten_guard: acceptor.has_guards() && env.quorums.recovers_guards(),
             acceptor,
             election: Election::new(env),
             ..Self::default()
@@ -321,7 +317,12 @@ impl Replica {
             if self.acceptor.ticket().is_some() {
                 owned.locks.guards.end_forgotten();
             }
-            self.has_forgotten_guard = owned.locks.guards.is_forgotten();
+            let last = self.acceptor.vote().map(|(_, entry)| entry.head.last);
+            let has_open_vote = last.is_some_and(|it| owned.clock().base_of(it.actor) < it.seq);
+            if has_open_vote || env.quorums.has_doubts() {
+                owned.locks.guards.assume_forgotten();
+            }
+            self.has_forgotten_guard = !owned.locks.guards.has_recovered();
         }
         owned.doubt = doubt.unwrap_or_default();
         owned.close_rounds(self.follower.latest());

@@ -55,6 +55,11 @@ impl Guards {
         self.before_start == BeforeStart::Forgotten
     }
 
+    /// Whether no guard from before this start matters any more.
+    pub(crate) fn has_recovered(&self) -> bool {
+        self.before_start == BeforeStart::Ended
+    }
+
     pub(super) fn cover_up_to(&self, keys: Keys, number: u64) -> bool {
         let covers = |guard: &Guard| match keys {
             Keys::At(token) => guard.tokens.binary_search(&token).is_ok(),
