@@ -92,6 +92,10 @@ impl Workload {
             3 if round.is_linearizable => {
                 series[2] = self.operation(Form::Single, vec![format!("DEL {MOVED}")]);
             }
+            4 if round.is_linearizable => {
+                let set = self.set(MOVED);
+                series[0] = self.operation(Form::Plain, vec![set]);
+            }
             // A transaction that sees this write must also see the one before it.
             0 if has_batches => series[1].commands = vec![self.set(other)],
             _ => {}

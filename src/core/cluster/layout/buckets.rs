@@ -5,9 +5,9 @@
 use super::eviction::needs_upgrade;
 use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Definition, IndexChange};
-use crate::api::{BucketChange, Fault, Mode};
+use crate::api::{BucketChange, Concurrent, Fault, Mode};
 use crate::cluster::{Context, Layout, LayoutExt};
-use crate::hash::BucketId;
+use crate::hash::{BucketId, Key};
 use crate::time::Mono;
 
 /// Pending bucket changes, each with its client's deadline.
@@ -53,6 +53,25 @@ impl Layout {
     /// Whether every read and write of a bucket goes through the log of its partition.
     pub fn is_linearizable(&self, bucket: BucketId) -> bool {
         self.extension.linearizable.contains(&bucket) || self.is_single_partition(bucket)
+    }
+
+    /// Whether a key's siblings are kept until a write supersedes them.
+    #[inline]
+    pub(crate) fn keeps_losers(&self, key: &Key) -> bool {
+        self.buckets.policy(key.bucket).is_some_and(|policy| policy.view == Concurrent::Siblings)
+            || self.buckets.rule(key).is_some()
+    }
+
+    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
+    /// a masterless cluster that shows one winner and has no merge rule for the key.
+    #[inline]
+    pub(crate) fn orders_writes(&self, key: &Key) -> bool {
+        self.has_level_3()
+            && !key.bucket.is_internal()
+            && self.mode() != Mode::PrimarySecondary
+            && !self.is_linearizable(key.bucket)
+            && !self.is_convergent(key.bucket)
+            && !self.keeps_losers(key)
     }
 
     /// The fields of a bucket that are searched and embedded.

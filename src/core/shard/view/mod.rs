@@ -11,7 +11,7 @@ mod sites;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::api::{Concurrent, Fault, Merge, Mode};
+use crate::api::{Fault, Merge, Mode};
 use crate::causality::{NodeId, Overwrite};
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -198,9 +198,7 @@ impl ShardView {
 
     /// Whether a key's siblings are kept until a write supersedes them.
     pub(crate) fn keeps_losers(&self, key: &Key) -> bool {
-        let policy = self.layout().and_then(|layout| layout.buckets.policy(key.bucket));
-        policy.is_some_and(|policy| policy.view == Concurrent::Siblings)
-            || self.merge_rule(key).is_some()
+        self.layout().is_some_and(|layout| layout.keeps_losers(key))
     }
 
     /// The merge rule that plain reads apply to a key's siblings.
@@ -208,15 +206,9 @@ impl ShardView {
         self.layout()?.buckets.rule(key)
     }
 
-    /// Whether the plain and the conditional writes of a key are put into one order: in a bucket of
-    /// a masterless cluster that shows one winner and has no merge rule for the key.
+    /// See [`Layout::orders_writes`].
     pub(crate) fn orders_writes(&self, key: &Key) -> bool {
-        self.layout().is_some_and(Layout::has_level_3)
-            && !key.bucket.is_internal()
-            && !self.has_primary()
-            && !self.is_linearizable(key.bucket)
-            && !self.is_convergent(key.bucket)
-            && !self.keeps_losers(key)
+        self.layout().is_some_and(|layout| layout.orders_writes(key))
     }
 
     /// The losers that expire with a plain write of a key, unless it keeps them.

@@ -1,7 +1,7 @@
 //! What one Redis server does to the keys `a`, `b` and `c`. It shares no code with the server.
 //!
 //! A command is its line, such as `LMOVE a b LEFT RIGHT`, and all values are numbers. The key `d`
-//! has the name of `a` in another database, where only `MOVE` creates it.
+//! has the name of `a` in another database, which is the destination of `MOVE`.
 
 mod maps;
 

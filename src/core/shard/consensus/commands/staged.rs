@@ -115,8 +115,7 @@ impl Workspace {
                 None
             };
             let mut draft = self.draft_of(&key);
-            draft.meets_plain_writes = is_ordered;
-            draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
+            draft.blind.extend((is_blind && view.has_sites()).then(|| key.clone()));
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
             let mut object = draft.object(&key).clone();

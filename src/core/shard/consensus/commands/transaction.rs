@@ -42,9 +42,11 @@ pub(crate) fn run(
     let undeclared = &mut |key: &Key| {
         // The key is a slice of its command, which may be long.
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
+        let needs_guard =
+            || transaction.keys.iter().chain([&key]).any(|it| workspace.meets_plain_writes(it));
         let is_at_hand = workspace.is_written(&key)
             && !workspace.locked.contains(&key.token)
-            && !(workspace.is_unguarded && workspace.meets_plain_writes);
+            && !(workspace.is_unguarded && needs_guard());
         let read = if is_at_hand { None } else { Some(read_late(&key)?) };
         let stored =
             workspace.stored(&key, read.as_ref().unwrap_or_else(|| workspace.object(&key)), true);

@@ -50,7 +50,7 @@ impl<'a> Expected<'a> {
     /// The key's object with only the siblings that must outlive the write, if there are any.
     pub(super) fn unseen_siblings(&self, workspace: &Workspace) -> Option<Object> {
         let keeps_siblings = self.context.has_unseen
-            && !workspace.meets_plain_writes
+            && !workspace.meets_plain_writes(self.key)
             && workspace.layout.as_deref().is_none_or(|it| {
                 it.has_level_5()
                     && it.mode() == Mode::Masterless

@@ -93,10 +93,8 @@ pub(crate) struct Workspace {
     pub(crate) steps: u64,
     pub(super) adds: bool,
     pub(crate) room: Room,
-    /// Whether the keys of the current command are ordered with plain writes.
-    pub(crate) meets_plain_writes: bool,
-    /// The keys that it sets without looking at them, sorted. Those rank like plain writes.
-    pub(crate) blind: Vec<Bytes>,
+    /// The keys that the current command sets unseen, sorted. Those rank like plain writes.
+    pub(crate) blind: Vec<Key>,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
@@ -161,6 +159,11 @@ impl Workspace {
 
     pub(crate) fn is_written(&self, key: &Key) -> bool {
         self.written.contains_key(key)
+    }
+
+    /// Whether a key is ordered with plain writes. The keys of one command may differ in that.
+    pub(super) fn meets_plain_writes(&self, key: &Key) -> bool {
+        self.layout.as_deref().is_some_and(|layout| layout.orders_writes(key))
     }
 
     /// The number of elements that blocked clients can take from a key.
@@ -322,13 +325,14 @@ impl Workspace {
             (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
                 let (rid, path) = (old.mark(), Bytes::new());
                 let mut entry = Entry { expiry_ms, rid, path, payload, ..old.clone() };
-                if self.meets_plain_writes
+                let is_ordered = self.meets_plain_writes(key);
+                if is_ordered
                     && self.layout.as_deref().is_some_and(Layout::has_renewals)
                     && let Some(origin) = self.object(key).origin_for(old)
                 {
                     entry.set_origin(origin);
                 }
-                self.set_entry(key, entry)
+                self.set_entry(key, entry, is_ordered)
             }
             (Effect::Store { kind, payload, expiry_ms, .. }, _) => {
                 self.set(key, kind, payload, expiry_ms)
@@ -338,9 +342,9 @@ impl Workspace {
 
     /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
     fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
-        let mut hlc = self.hlc;
-        if self.meets_plain_writes && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
-            let is_blind = self.blind.binary_search(&key.bytes).is_ok();
+        let (mut hlc, is_ordered) = (self.hlc, self.meets_plain_writes(key));
+        if is_ordered && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+            let is_blind = self.blind.binary_search(key).is_ok();
             let oldest = if is_blind { self.hlc } else { backdated(self.common_time) };
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));
@@ -348,15 +352,12 @@ impl Workspace {
             object.delete_attempts(|_| true, &VersionVector::new());
         }
         let entry = Entry::register(Dot::default(), hlc, payload);
-        self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry })
+        self.set_entry(key, Entry { expiry_ms, tag: kind.tag(), ..entry }, is_ordered)
     }
 
     /// Stores an entry under the next dot.
-    fn set_entry(&mut self, key: &Key, mut entry: Entry) -> Dot {
-        if self.meets_plain_writes
-            && !key.bucket.is_internal()
-            && self.layout.as_deref().is_some_and(Layout::has_level_5)
-        {
+    fn set_entry(&mut self, key: &Key, mut entry: Entry, is_ordered: bool) -> Dot {
+        if is_ordered && self.layout.as_deref().is_some_and(Layout::has_level_5) {
             entry.mark_as(Overwrite::AllValues);
         }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));
@@ -389,7 +390,9 @@ impl Workspace {
     /// Gives a key back a version that it once had, under a new dot.
     pub(crate) fn restore(&mut self, key: &Key, entry: Option<Entry>) {
         match entry {
-            Some(entry) => self.set_entry(key, Entry { rid: 0, path: Bytes::new(), ..entry }),
+            Some(entry) => {
+                self.set_entry(key, Entry { rid: 0, path: Bytes::new(), ..entry }, false)
+            }
             None => self.replace(key, None),
         };
     }

@@ -187,8 +187,6 @@ impl<'a> Evaluation<'a> {
                 Err(Stop::Cold | Stop::Missing(_) | Stop::Unlisted) => return Ok(None),
             }
         } else {
-            self.workspace.meets_plain_writes =
-                command.keys().all(|key| env.cx.view.orders_writes(key));
             commands::run(&mut self.workspace, command, job.previous)
         };
         if let Reply::Fault(fault) = &reply
@@ -318,7 +316,6 @@ impl<'a> Evaluation<'a> {
         } else if let Command::Snapshot(request) = command {
             Some(snapshot_requests::run(env, (workspace, pages), request))
         } else if let Command::SetPart(upload) = command {
-            workspace.meets_plain_writes = env.cx.view.orders_writes(&upload.key);
             let store = &mut |id| env.read_page(pages, id);
             Some(commands::write_part(workspace, store, upload))
         } else {
@@ -336,12 +333,14 @@ impl<'a> Evaluation<'a> {
         intents: &Intents,
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
-        let is_ordered = transaction.keys.iter().all(|key| view.orders_writes(key));
-        self.workspace.meets_plain_writes = is_ordered;
         if transaction.is_block && view.has_sites() && !planted(ExtraBug::BlindSetBackdated) {
-            self.workspace.blind = blindly_set_keys(transaction);
+            let names = blindly_set_keys(transaction).into_iter();
+            self.workspace.blind.extend(names.map(|name| transaction.bucket.key(name)));
+            self.workspace.blind.sort_unstable();
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
+        // With one more key it needs a guard, which must come before the majority read.
+        let needs_guard = !is_current && transaction.keys.iter().any(|key| view.orders_writes(key));
         if transaction.has_script || transaction.is_block {
             self.workspace.time_us =
                 env.cx.clocks.script_time_us(env.cx.now, transaction.statements.len());
@@ -349,13 +348,15 @@ impl<'a> Evaluation<'a> {
         let env = RefCell::new(env);
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
-                && view.orders_writes(key) >= is_ordered
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
                 && (intents.is_idle() || !intents.is_taken(key.token));
             if may_read && planted(ExtraBug::ScriptKeyNotRead) {
                 return Some(Object::default());
             }
-            if !may_read || !is_current && !view.are_single_partition(std::iter::once(key)) {
+            if !may_read
+                || needs_guard
+                || !is_current && !view.are_single_partition(std::iter::once(key))
+            {
                 return None;
             }
             let Fetch::Found(object) = env.borrow_mut().fetch(key, true) else { return None };
@@ -407,13 +408,11 @@ impl<'a> Evaluation<'a> {
     ) -> Option<Reply> {
         // An intent may yet give the pages of its keys a new head.
         let is_skipped = |key: &Key| corrupt.contains(key) || intents.is_locked(key.token, None);
-        let view = env.cx.view;
         let store = &mut |id| env.read_page(pages, id);
         let mut swept =
             commands::run_sweep(sweep, &mut self.workspace, store, is_skipped).ok()??;
         for key in sweep.keys.iter().filter(|key| !is_skipped(key) && !intents.is_taken(key.token))
         {
-            self.workspace.meets_plain_writes = view.orders_writes(key);
             swept.found_garbage =
                 swept.found_garbage || commands::drop_stale_names(&mut self.workspace, store, key)?;
         }
