@@ -23,7 +23,9 @@ use super::survey::{Question, Survey};
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
 use crate::hash::{Key, Token};
-use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX};
+use crate::limits::{
+    PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, READ_TIMEOUT_MS, SCAN_TIMEOUT_MS,
+};
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
@@ -54,6 +56,8 @@ pub(crate) struct ScanOp {
     consistency: Demand,
     limit: usize,
     deadline: Mono,
+    /// When a page that has made progress ends. By default it takes no longer than any other read.
+    partial_deadline: Mono,
     silent: Stragglers,
     /// The first stage, while it lasts.
     survey: Option<Survey>,
@@ -100,7 +104,7 @@ impl Operation for ScanOp {
             return survey.wake();
         }
         let all = self.ranges.iter().map(|range| &range.query.replicas);
-        all.filter(|it| it.has_candidates()).map(Collector::wake).fold(self.deadline, Mono::min)
+        all.filter(|it| it.has_candidates()).map(Collector::wake).fold(self.ends(), Mono::min)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -122,7 +126,7 @@ impl Operation for ScanOp {
                 }
             }
             Event::Answer(..) => return Some(self),
-            Event::Timer if cx.now.mono >= self.deadline => {
+            Event::Timer if cx.now.mono >= self.ends() => {
                 return self.finish(cx, Some(Fault::TimedOut));
             }
             Event::Timer => self.replace_silent(cx),
@@ -186,6 +190,11 @@ impl ScanOp {
         // The type of a convergent value follows from its parts.
         scan.values &= request.variation != Some(Variation::WithoutValues)
             || cx.view.is_convergent(scan.bucket);
+        let partial_ms = if request.left_ms == SCAN_TIMEOUT_MS && !request.is_timeout_chosen {
+            cx.latency.request_timeout_ms(READ_TIMEOUT_MS, false)
+        } else {
+            request.left_ms
+        };
         let operation = Self {
             id: cx.operations.open(),
             origin,
@@ -195,6 +204,7 @@ impl ScanOp {
             consistency,
             limit,
             deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
+            partial_deadline: cx.now.mono.plus_ms(partial_ms.into()),
             silent: Stragglers::known(cx),
             shows_siblings,
             survey: None,
@@ -212,6 +222,10 @@ impl ScanOp {
         };
         cx.start(operation.id, Box::new(operation), Self::ask_first);
         Ok(())
+    }
+
+    fn ends(&self) -> Mono {
+        if self.reached.block() == self.scan.cursor { self.deadline } else { self.partial_deadline }
     }
 
     /// Begins with a survey if the bucket seems sparse, and a silent node would leave time to scan.
