@@ -170,7 +170,7 @@ impl RingView<'_> {
 
     /// Refuses to give up a dead member that may have the last copy of a quorum write, because
     /// another replica has lost its own.
-    fn check_rebuilds(&self, layout: &Layout, dead: NodeId) -> Result<(), Refusal> {
+    pub(super) fn check_rebuilds(&self, layout: &Layout, dead: NodeId) -> Result<(), Refusal> {
         let mut waiting: BTreeSet<NodeId> = BTreeSet::new();
         for id in layout.partition_ids() {
             for group in layout.majority_groups(layout.replica_set(id), true) {

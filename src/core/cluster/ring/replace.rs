@@ -8,8 +8,8 @@ use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER, RingView};
 use crate::causality::NodeId;
 use crate::cluster::membership::site_checks::needs_level_3;
 use crate::cluster::{
-    Context, Health, LEVEL_1, LEVEL_2, LEVEL_3, Layout, LayoutSitesExt, Message, Refusal, Role,
-    SITE_DEFAULT,
+    Context, Health, LEVEL_1, LEVEL_2, LEVEL_3, Layout, LayoutRingExt, LayoutSitesExt, Message,
+    Refusal, Role, SITE_DEFAULT,
 };
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
@@ -70,6 +70,12 @@ impl RingView<'_> {
             return Ok(Some(format!("waits until the members agree that the old {name} is down")));
         }
         check_copies(layout, old, |it| self.cx.is_up(it))?;
+        // The newcomer waits instead of stopping, because the rebuild may end without the old node.
+        if !layout.is_given_up(old)
+            && let Err(refusal) = self.check_rebuilds(layout, old)
+        {
+            return Ok(Some(refusal.text));
+        }
         Ok(self.check_majority(layout).err().map(|refusal| refusal.text))
     }
 }

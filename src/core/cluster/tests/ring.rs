@@ -339,11 +339,59 @@ fn only_a_dead_member_is_replaced() {
         let node = replacement(&mut world, number, name);
         assert!(refusal_of(&world, node).starts_with(code), "{}", world.describe());
     }
+    report(&mut world, 0..4);
     let owned = world.owned(3);
     world.kill(3);
     let node = replacement(&mut world, 6, "n3");
     settle(&mut world);
     assert_eq!((world.owned(node), world.layout(0).unwrap().roles.len()), (owned, 4));
+}
+
+/// Node 3 asks to replace the dead n2, while n1 restarts and then rebuilds a partition.
+fn waiting_replacement() -> World {
+    let mut world = bootstrapped(3);
+    report(&mut world, 0..3);
+    world.kill(2);
+    world.kill(1);
+    world.start(1);
+    let node = world.add(settings(3, &[0]));
+    world.nodes[node].settings.name = name("n2");
+    world.nodes[node].options.auto_replace = true;
+    world.start(node);
+    let assert_waits = |world: &mut World, ms, reason: &str| {
+        world.run_ms(ms);
+        let waits = matches!(&world.view(node).phase, Phase::Unborn(it) if it.contains(reason));
+        assert!(waits, "{}", world.describe());
+        assert!(!world.layout(0).unwrap().is_given_up(world.id(2)));
+    };
+    assert_waits(&mut world, 70_000, "n1 is starting");
+    let layout = world.layout(0).unwrap();
+    let (epoch, rebuilding) = (layout.ring_epoch(), layout.partition_ids().take(1).collect());
+    let damaged = ShardReport { epoch, rebuilding, ..ShardReport::default() };
+    world.update(1, |cluster| cluster.on_shard_report(damaged));
+    assert_waits(&mut world, 10_000, "force-remove n2");
+    world
+}
+
+#[test]
+fn a_replacement_waits_until_no_rebuild_needs_the_dead_node() {
+    let mut world = waiting_replacement();
+    report(&mut world, [1]);
+    world.run_ms(6_000);
+    settle(&mut world);
+    assert_eq!((world.owned(3), world.layout(0).unwrap().roles.len()), (16, 3));
+}
+
+#[test]
+fn a_waiting_replacement_joins_after_a_forced_removal() {
+    let mut world = waiting_replacement();
+    run(&mut world, 0, Command::ForceRemove(vec![name("n2")])).unwrap();
+    world.run_ms(3_000);
+    assert!(refusal_of(&world, 3).contains("omit --replace"));
+    world.start(3);
+    world.run_ms(6_000);
+    settle(&mut world);
+    assert_eq!((world.owned(3), world.layout(0).unwrap().roles.len()), (16, 3));
 }
 
 #[test]
