@@ -3,6 +3,9 @@
 //! Every record is a complete state that replaces the previous record of its slot. Each body starts
 //! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
 //! sent only once that record is durable.
+//!
+//! At every feature level, [`Unheard`] follows the epoch in its record unless it is empty. Earlier
+//! releases ignore those bytes, and drop them when they store the epoch of their own start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::membership::gossip::Moved;
 use super::membership::rollback::RebuildState;
+use super::membership::witnesses::Unheard;
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
@@ -59,6 +63,7 @@ pub(crate) struct AcceptorRecord {
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     pub(crate) epoch: Option<u32>,
+    pub(crate) unheard: Unheard,
     pub(crate) acceptor: Option<AcceptorRecord>,
     pub(crate) join_target: Option<ClusterId>,
     pub(crate) rebuild: RebuildState,
@@ -91,8 +96,12 @@ impl Journal {
         self.durable = self.durable.max(upto.min(self.newest));
     }
 
-    pub(crate) fn store_epoch(&mut self, epoch: u32, out: &mut Output) -> Seq {
-        self.write(SLOT_EPOCH, &epoch, out)
+    pub(crate) fn store_epoch(&mut self, epoch: u32, unheard: &Unheard, out: &mut Output) -> Seq {
+        if unheard.is_empty() {
+            self.write(SLOT_EPOCH, &epoch, out)
+        } else {
+            self.write(SLOT_EPOCH, &(epoch, unheard), out)
+        }
     }
 
     pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
@@ -160,7 +169,11 @@ impl Recovered {
         let mut recovered = Self::default();
         for (&slot, body) in slots {
             match slot {
-                SLOT_EPOCH => recovered.epoch = Some(decode(slot, body)?),
+                SLOT_EPOCH => {
+                    recovered.epoch = Some(decode(slot, body)?);
+                    (_, recovered.unheard) =
+                        decode::<(u32, Unheard)>(slot, body).unwrap_or_default();
+                }
                 SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
                 SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
                 SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
@@ -206,4 +219,23 @@ fn newer(slot: u8) -> Refusal {
              version that wrote it"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::message::WalPosition;
+
+    #[test]
+    fn earlier_releases_can_read_an_epoch_record_with_unheard_members() {
+        let member = (NodeId([1; 16]), WalPosition { since: 2, records: 3 });
+        for unheard in [Unheard::new(), Unheard::from([member])] {
+            let mut out = Output::default();
+            Journal::default().store_epoch(300, &unheard, &mut out);
+            let ControlRecord { slot, body } = out.records.remove(0).1;
+            assert_eq!((body[0], postcard::from_bytes::<u32>(&body[1..])), (2, Ok(300)));
+            let read = Recovered::read(&BTreeMap::from([(slot, body)])).unwrap();
+            assert_eq!((read.epoch, read.unheard), (Some(300), unheard));
+        }
+    }
 }

@@ -245,6 +245,7 @@ impl Cluster {
                 recovered.rebuild,
                 (records, recovered.epoch.map_or(generation, |last| last + 1)..generation),
                 recovered.peer_positions,
+                recovered.unheard,
                 now.mono,
             ),
             gossip: Gossip::new(recovered.moved, now.mono),
@@ -323,7 +324,7 @@ impl Cluster {
 
     fn start(&mut self) {
         let cx = &mut self.cx;
-        cx.generation_seq = Some(cx.journal.store_epoch(cx.generation, &mut cx.out));
+        self.rollback.on_start(cx);
         if cx.name() != cx.settings.name {
             let text = format!(
                 "this node is already a member named {}; --node-id {} has no effect",

@@ -71,10 +71,15 @@ impl Cluster {
         }
     }
 
+    fn on_ping(&mut self, from: NodeId, seq: u64) {
+        self.rollback.repeat_answer(&mut self.cx, from);
+        self.cx.out.send_now(from, Message::Ack { seq });
+    }
+
     pub(super) fn on_message(&mut self, from: NodeId, message: Message) {
         let (now, cx) = (self.cx.now, &mut self.cx);
         match message {
-            Message::Ping { seq } => cx.out.send_now(from, Message::Ack { seq }),
+            Message::Ping { seq } => self.on_ping(from, seq),
             Message::Ack { seq } => {
                 cx.changed |= cx.links.on_ack(from, seq, now.mono);
                 cx.changed |=

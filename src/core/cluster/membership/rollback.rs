@@ -1,7 +1,7 @@
 //! Rollback detection: finds out whether this node's disk was wiped or restored from an
 //! older backup. The disk itself cannot show that, but the other members can. Each node reports how
 //! far its WAL has grown, and at every handshake a peer replies with the last position that it
-//! knew.
+//! knew. `witnesses.rs` keeps that comparison valid while the WAL grows.
 //!
 //! After a start, the node runs this check until enough members have answered.
 //! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
@@ -36,6 +36,7 @@ use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::identity;
+use super::witnesses::{Unheard, Witnesses};
 use crate::causality::NodeId;
 use crate::cluster::layout::paxos::Proposal;
 use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
@@ -95,6 +96,7 @@ pub(crate) struct RollbackDetector {
     /// This node is the only member, and one of its seeds has not answered.
     awaits_seed: bool,
     answered: BTreeSet<NodeId>,
+    witnesses: Witnesses,
     /// The furthest position that any peer remembered for this node.
     remembered: NodePosition,
     /// The other members' known positions; `stored` holds those that were persisted.
@@ -126,6 +128,7 @@ impl RollbackDetector {
         rebuild: RebuildState,
         (records, skipped): (u64, Range<u32>),
         peers: BTreeMap<NodeId, NodePosition>,
+        unheard: Unheard,
         now: Mono,
     ) -> Self {
         let at_start = WalPosition { since: rebuild.since, records };
@@ -141,6 +144,7 @@ impl RollbackDetector {
             is_catching_up: false,
             awaits_seed: false,
             answered: BTreeSet::new(),
+            witnesses: Witnesses::new(unheard),
             remembered: NodePosition::default(),
             stored: peers.clone(),
             peers,
@@ -152,6 +156,12 @@ impl RollbackDetector {
             next_report: now,
             rebuilt_shards: BTreeSet::new(),
         }
+    }
+
+    /// Stores the epoch of this start.
+    pub(crate) fn on_start(&mut self, cx: &mut Context) {
+        self.witnesses.on_start(cx, self.at_start);
+        cx.generation_seq = Some(self.witnesses.store_with_epoch(cx));
     }
 
     /// The status published to the shards.
@@ -199,7 +209,9 @@ impl RollbackDetector {
         // check it has reported none, but a start that the disk forgot may have had the same epoch.
         let may_be_own = self.remembered.generation == generation && !self.is_checking();
         let mine = if may_be_own { self.current } else { self.at_start };
-        self.remembered.extent > mine || self.has_lost_start && self.is_checking()
+        self.remembered.extent > mine
+            || self.witnesses.show_loss(self.rebuild.since)
+            || self.has_lost_start && self.is_checking()
     }
 
     /// Records another member's position.
@@ -230,8 +242,23 @@ impl RollbackDetector {
         cx.out.send_now(node, Message::Remembers(known));
         let greeted = NodePosition { generation, extent: WalPosition::default() };
         self.record_peer(node, greeted, cx.now.mono);
-        if self.may_report(cx) {
-            cx.out.send_now(node, Message::Holds(self.own_position(cx)));
+        self.report_to(cx, node);
+    }
+
+    /// Answers a member again while it has not reported, because either message may have been lost.
+    pub(crate) fn repeat_answer(&self, cx: &mut Context, node: NodeId) {
+        let generation = cx.links.peer(node).map(|peer| peer.hello.generation);
+        let is_awaited = self.checked.get(&node).copied() < generation;
+        if is_awaited && cx.chain.lists(node) && cx.chain.lists(cx.me) {
+            let known = self.peers.get(&node).copied().unwrap_or_default();
+            cx.out.send_now(node, Message::Remembers(known));
+        }
+    }
+
+    fn report_to(&self, cx: &mut Context, node: NodeId) {
+        if self.may_report(cx) && cx.chain.lists(node) {
+            let report = self.witnesses.report(node, self.own_position(cx));
+            cx.out.messages.extend(report);
         }
     }
 
@@ -260,7 +287,7 @@ impl RollbackDetector {
 
     /// A report names the epoch. If a crash lost that, the next start would look like a rollback.
     fn may_report(&self, cx: &Context) -> bool {
-        self.until.is_none() && cx.may_send_hello()
+        self.until.is_none() && cx.may_send_hello() && cx.refused.is_none()
     }
 
     /// The position that this node reports to its peers.
@@ -278,7 +305,9 @@ impl RollbackDetector {
         self.remembered.raise_to(reported);
         self.has_lost_start |= self.skipped.contains(&reported.generation);
         self.answered.insert(from);
+        self.witnesses.on_answer(from, reported.extent);
         self.check(cx);
+        self.report_to(cx, from);
     }
 
     /// Records that the WAL is durable up to this record number.
@@ -419,7 +448,7 @@ impl RollbackDetector {
         let ahead = cx.rng.random_range(EPOCHS_AHEAD);
         let last = cx.generation.max(self.remembered.generation);
         cx.generation = identity::next_epoch(Some(last + ahead - 1), cx.now.unix_ms);
-        cx.generation_seq = Some(cx.journal.store_epoch(cx.generation, &mut cx.out));
+        cx.generation_seq = Some(self.witnesses.store_with_epoch(cx));
         self.reported = WalPosition::default();
         cx.out.reset.extend(cx.links.iter().map(|(node, _)| node));
         cx.changed = true;
@@ -451,9 +480,14 @@ impl RollbackDetector {
         if self.may_report(cx) && now >= self.next_report && self.reported != self.current {
             self.next_report = now.plus_ms(REPORT_INTERVAL_MS);
             self.reported = self.current;
+            let own = self.own_position(cx);
             for (node, _) in cx.links.iter().filter(|&(node, _)| cx.chain.lists(node)) {
-                cx.out.send_now(node, Message::Holds(self.own_position(cx)));
+                cx.out.messages.extend(self.witnesses.report(node, own));
             }
+        }
+        if self.may_report(cx) {
+            let own = self.own_position(cx);
+            self.witnesses.settle(cx, own);
         }
         if now >= self.next_store && std::mem::take(&mut self.must_store) {
             self.next_store = now.plus_ms(STORE_INTERVAL_MS);

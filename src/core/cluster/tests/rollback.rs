@@ -1,7 +1,7 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
 use super::membership::bootstrapped;
-use super::ring::status;
+use super::ring::{refusal_of, status};
 use super::world::{World, settings};
 use crate::cluster::{Phase, RollbackStatus};
 
@@ -344,4 +344,71 @@ fn a_late_rollback_report_stops_the_node_and_its_restart_rebuilds() {
     world.start(1);
     world.run_ms(3_000);
     assert!(is_rebuilding(&world, 1), "{}", world.describe());
+}
+
+/// Node 1 is stopped and cut off. It has lost 20 records, of which only node 2 knows.
+fn restored_in_isolation() -> World {
+    let mut world = bootstrapped(3);
+    world.cut(0, 1);
+    world.back_up(1);
+    world.write(1, 20);
+    world.run_ms(2_000);
+    world.kill(1);
+    world.restore(1);
+    world.cut(1, 2);
+    world
+}
+
+#[test]
+fn a_restored_disk_cannot_outgrow_its_loss_by_restarting() {
+    // The starts end during the check, or after it has timed out.
+    for life_ms in [100, 3_000] {
+        let mut world = restored_in_isolation();
+        for _ in 0..10 {
+            world.start(1);
+            world.run_ms(life_ms);
+            world.write(1, 4);
+            world.kill(1);
+        }
+        world.heal();
+        world.start(1);
+        world.run_ms(3_000);
+        assert!(is_rebuilding(&world, 1), "{life_ms}: {}", world.describe());
+    }
+}
+
+#[test]
+fn the_last_witness_reveals_a_loss_even_if_its_first_answers_are_lost() {
+    let mut world = restored_in_isolation();
+    world.heal();
+    world.cut(1, 2);
+    world.start(1);
+    world.run_ms(3_000);
+    world.write(1, 100);
+    world.run_ms(2_000);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
+    world.heal();
+    world.loss_percent = 100;
+    world.run_ms(700);
+    world.loss_percent = 0;
+    world.run_ms(1_000);
+    assert!(refusal_of(&world, 1).starts_with("memory_lost"));
+    world.start(1);
+    world.run_ms(3_000);
+    assert!(is_rebuilding(&world, 1), "{}", world.describe());
+}
+
+#[test]
+fn crashes_around_the_end_of_the_check_never_look_like_a_rollback() {
+    let mut world = bootstrapped(3);
+    world.sync_us_max = 30_000;
+    for life_ms in 1..100 {
+        world.write(1, 5);
+        world.kill(1);
+        world.start(1);
+        world.run_ms(life_ms);
+    }
+    world.run_ms(3_000);
+    assert_eq!(world.view(1).recall, RollbackStatus::Whole);
+    assert_eq!(status(&mut world, 0).copies, 3);
 }

@@ -1,0 +1,78 @@
+//! Keeps a restored disk from outgrowing the WAL position that would reveal its rollback.
+//!
+//! Every start appends records, and a node that reaches nobody goes on alone. So a member's answer
+//! is compared with the position of the first start that it has not answered, however many starts
+//! have followed. These positions are stored with the epoch.
+//!
+//! Invariant: this node reports no position to a member until that member's answer has been judged,
+//! and that fact is durable. A report would overwrite what the member remembers.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use crate::causality::NodeId;
+use crate::cluster::message::{NodePosition, WalPosition};
+use crate::cluster::{Context, Message};
+use crate::seq::Seq;
+
+/// For each member whose answer is outstanding, the furthest position that it may rightly know.
+pub(crate) type Unheard = BTreeMap<NodeId, WalPosition>;
+
+/// The members that may still reveal a rollback of this node.
+#[derive(Debug)]
+pub(super) struct Witnesses {
+    unheard: Unheard,
+    /// What some of those remember, until it is judged.
+    answers: BTreeMap<NodeId, WalPosition>,
+    /// The newest record of `unheard`.
+    stored: Seq,
+}
+
+impl Witnesses {
+    pub(super) fn new(unheard: Unheard) -> Self {
+        Self { unheard, answers: BTreeMap::new(), stored: Seq(0) }
+    }
+
+    /// Awaits an answer from every other member.
+    pub(super) fn on_start(&mut self, cx: &Context, position: WalPosition) {
+        let before = mem::take(&mut self.unheard);
+        let members = cx.chain.layout().into_iter().flat_map(|layout| layout.roles.keys());
+        for &node in members.filter(|&&node| node != cx.me) {
+            self.unheard.insert(node, before.get(&node).map_or(position, |&it| it.min(position)));
+        }
+    }
+
+    /// Stores the epoch and the unheard members in one record, so that no crash separates them.
+    pub(super) fn store_with_epoch(&mut self, cx: &mut Context) -> Seq {
+        self.stored = cx.journal.store_epoch(cx.generation, &self.unheard, &mut cx.out);
+        self.stored
+    }
+
+    pub(super) fn on_answer(&mut self, from: NodeId, remembered: WalPosition) {
+        if self.unheard.contains_key(&from) {
+            let answer = self.answers.entry(from).or_default();
+            *answer = remembered.max(*answer);
+        }
+    }
+
+    /// Whether an answer shows a loss that the rebuild of epoch `since` does not cover.
+    pub(super) fn show_loss(&self, since: u32) -> bool {
+        self.answers.iter().any(|(node, it)| it.since >= since && *it > self.unheard[node])
+    }
+
+    /// Marks the answers as judged, and sends their members the report that was withheld.
+    pub(super) fn settle(&mut self, cx: &mut Context, own: NodePosition) {
+        if self.answers.is_empty() {
+            return;
+        }
+        let answers = mem::take(&mut self.answers);
+        self.unheard.retain(|node, _| !answers.contains_key(node));
+        self.store_with_epoch(cx);
+        cx.out.messages.extend(answers.into_keys().filter_map(|node| self.report(node, own)));
+    }
+
+    /// The report for a member and the record that it waits for, unless it must be withheld.
+    pub(super) fn report(&self, to: NodeId, own: NodePosition) -> Option<(Seq, NodeId, Message)> {
+        (!self.unheard.contains_key(&to)).then_some((self.stored, to, Message::Holds(own)))
+    }
+}
