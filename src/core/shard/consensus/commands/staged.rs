@@ -115,7 +115,7 @@ impl Workspace {
                 None
             };
             let mut draft = self.draft_of(&key);
-            draft.blind.extend((is_blind && view.has_sites()).then(|| key.clone()));
+            draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
             let mut object = draft.object(&key).clone();

@@ -94,7 +94,7 @@ pub(crate) struct Workspace {
     pub(super) adds: bool,
     pub(crate) room: Room,
     /// The keys that the current command sets unseen, sorted. Those rank like plain writes.
-    pub(crate) blind: Vec<Key>,
+    pub(crate) blind: Vec<Bytes>,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
@@ -344,7 +344,7 @@ impl Workspace {
     fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
         let (mut hlc, is_ordered) = (self.hlc, self.meets_plain_writes(key));
         if is_ordered && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
-            let is_blind = self.blind.binary_search(key).is_ok();
+            let is_blind = self.blind.binary_search(&key.bytes).is_ok();
             let oldest = if is_blind { self.hlc } else { backdated(self.common_time) };
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));

@@ -12,7 +12,7 @@
 //! replica notes in its acceptor record that it has guards. After a restart it then locks every
 //! key until the log has answered a barrier. One of two replicas does so only if it has an
 //! unapplied vote, so that sloppy writes go on without the other. That is enough, because every
-//! quorum includes both: a round that can still be decided has its leader's guard, or such a vote.
+//! quorum read needs both: a round that can still be decided has its leader's guard or such a vote.
 //! `replication/holds/` has the rule for a lost disk.
 
 use super::Leader;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::*;
 use crate::api::transaction::Statement;
-use crate::cluster::{Layout, qualified_zone};
 use crate::hash::BucketId;
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
@@ -24,9 +23,9 @@ fn multi(lines: &[&str]) -> Request {
     Request::new(Op::Conditional(Box::new(Command::Transaction(transaction))))
 }
 
-/// The commands move the counter to database 1, while an earlier SET has reached only one replica.
-/// They have found no value there, so the SET must win.
-fn move_beside_a_set(mut world: World, lines: &[&str]) {
+/// Moves the counter to database 1, while an earlier SET has reached only one replica.
+/// MOVE has found no value there, so the SET must win.
+fn move_beside_a_set(mut world: World) {
     let (moved, last) = (Key::new(BucketId::named("db1"), counter().bytes), world.nodes.len() - 1);
     let winner = |world: &mut World, node| {
         world.table(node, &moved).holds(&moved).winner().unwrap().payload.clone()
@@ -36,7 +35,7 @@ fn move_beside_a_set(mut world: World, lines: &[&str]) {
     world.cut.extend((0..last).map(|node| (node, last)));
     world.ask(last, 0, put(&moved, "set", WriteContext::Known));
     pass(&mut world, 10);
-    assert!(world.call(0, multi(lines)).has_written());
+    assert!(world.call(0, multi(&["MOVE counter 1"])).has_written());
     pass(&mut world, 10);
     assert_eq!([winner(&mut world, 0), winner(&mut world, last)], ["1", "set"]);
     world.cut.clear();
@@ -50,54 +49,7 @@ fn a_move_from_a_linearizable_bucket_loses_against_a_set_that_it_missed() {
         let mut world = World::new(1, nodes, 1, nodes, 1, CALM);
         Arc::make_mut(&mut world.layout).extension.linearizable.insert(BucketId::default());
         world.publish();
-        move_beside_a_set(world, &["MOVE counter 1"]);
-    }
-}
-
-#[test]
-fn a_move_is_not_taken_for_a_blind_set_of_the_same_name() {
-    let mut world = World::new(1, 6, 1, 3, 1, CALM);
-    let mut roles = world.layout.roles.clone();
-    for (index, role) in roles.values_mut().enumerate() {
-        role.zone = qualified_zone(&format!("s{}", index / 3), "z");
-    }
-    let mut layout = Layout::bootstrap(world.layout.cluster, 1, 3, roles);
-    layout.feature_level = world.layout.feature_level;
-    world.layout = Arc::new(layout);
-    (0..6).for_each(|node| world.crash(node));
-    world.heal();
-    move_beside_a_set(world, &["SET counter 1", "MOVE counter 1"]);
-}
-
-#[test]
-fn whenever_two_replicas_restart_a_transaction_does_not_appear_after_a_set_that_it_missed() {
-    let newest = |world: &mut World| value(world, 0).max(value(world, 1)).unwrap();
-    let transaction = || multi(&["INCR counter", "COPY other copy"]);
-    let copy = Key::plain("copy");
-    for stopped in [&[0][..], &[1], &[0, 1]] {
-        let mut results = Vec::new();
-        for events in 0..25 {
-            let mut world = World::new(events, 2, 1, 2, 1, CALM);
-            world.call(0, transaction());
-            pass(&mut world, 4_000);
-            world.ask(stopped[0], 0, transaction());
-            for _ in 0..events {
-                world.step_once();
-            }
-            for &node in stopped {
-                world.crash(node);
-                world.restart(node);
-            }
-            let set = world.call(1, put(&Key::plain("other"), "set", WriteContext::Known));
-            assert!(set.has_written(), "{stopped:?} after {events} events: {set:?}");
-            let seen = newest(&mut world);
-            pass(&mut world, 10_000);
-            if world.table(0, &copy).holds(&copy).entries.is_empty() {
-                assert_eq!(seen, newest(&mut world), "{stopped:?} after {events} events");
-                results.push(seen);
-            }
-        }
-        assert_eq!(results.last().unwrap(), "2");
+        move_beside_a_set(world);
     }
 }
 

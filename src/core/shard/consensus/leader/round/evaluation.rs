@@ -334,9 +334,7 @@ impl<'a> Evaluation<'a> {
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
         if transaction.is_block && view.has_sites() && !planted(ExtraBug::BlindSetBackdated) {
-            let names = blindly_set_keys(transaction).into_iter();
-            self.workspace.blind.extend(names.map(|name| transaction.bucket.key(name)));
-            self.workspace.blind.sort_unstable();
+            self.workspace.blind = blindly_set_keys(transaction);
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
         // With one more key it needs a guard, which must come before the majority read.
