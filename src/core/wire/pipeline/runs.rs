@@ -48,6 +48,8 @@ use crate::wire::call::sharing::{Role, Share, Target, versioned_reply};
 
 /// After a run has passed a limit, its calls try runs that are so many times shorter.
 const SHRINKING: usize = 4;
+/// The most scripts in a run of scripts across partitions: half of their first window.
+const SPANNING_SCRIPTS_MAX: u64 = 16;
 
 /// The calls of a run, in ascending order.
 pub(super) type Run = Vec<(u64, Role)>;
@@ -99,6 +101,8 @@ impl Pipeline {
     /// The request of the run that begins with a runnable call. `None` if it must run alone.
     pub(super) fn start_run(&mut self, first: u64, scripts_max: u64) -> Option<Box<Request>> {
         let share = self.entry(first).share?;
+        let spans = share.target.partition.is_none() && !self.peek(first).is_ordered;
+        let scripts_max = if spans { SPANNING_SCRIPTS_MAX } else { scripts_max };
         let scripts_max = scripts_max.min(self.script_limit.for_next_run());
         let mut run = self.chain_from(first, share, scripts_max);
         let end = match share.role {

@@ -8,6 +8,7 @@ use crate::api::{Command, Consistency, Op, Request};
 use crate::cluster::View;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
+use crate::redis::transaction::is_spanning_script;
 
 /// So many bytes of a request or its reply weigh one unit.
 const UNIT_BYTES: usize = 4 * 1024;
@@ -36,6 +37,8 @@ pub(super) enum Class {
     /// Small commands that may read and store a whole value, whose size is not known here.
     Rewrite,
     Script,
+    /// Scripts across partitions. They mostly wait, and share commits only if several are started.
+    SpanningScript,
     Publish,
     /// Scans, counts and searches.
     Scan,
@@ -52,12 +55,13 @@ pub(super) enum Kind {
 pub(super) type Route = (Option<PartitionId>, Consistency);
 
 impl Class {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Read,
         Self::Write,
         Self::Log,
         Self::Rewrite,
         Self::Script,
+        Self::SpanningScript,
         Self::Publish,
         Self::Scan,
     ];
@@ -84,6 +88,8 @@ impl Demand {
         reply_bytes: usize,
     ) -> Option<Self> {
         let (class, key, extra_units) = classify(&request.op)?;
+        let spans = class == Class::Script && has_spanning_scripts(&request.op, view);
+        let class = if spans { Class::SpanningScript } else { class };
         let bytes = request.op.bytes();
         let moved_bytes = if class == Class::Read { bytes + reply_bytes } else { bytes };
         let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -119,6 +125,15 @@ impl Demand {
     pub(super) fn adds_to_congestion(&self) -> bool {
         self.kind == Kind::Heavy && !matches!(self.class, Class::Read | Class::Scan)
     }
+}
+
+/// A linearizable bucket is left out, because its runs are sized by the window of other scripts.
+fn has_spanning_scripts(op: &Op, view: &View) -> bool {
+    let (Op::Conditional(command), Some(layout)) = (op, view.layout.as_deref()) else {
+        return false;
+    };
+    matches!(&**command, Command::Transaction(it)
+        if is_spanning_script(it, layout) && !layout.is_linearizable(it.bucket.id()))
 }
 
 /// The class of an operation, its first key, and the units for its further keys or commands.

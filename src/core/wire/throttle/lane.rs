@@ -132,7 +132,7 @@ impl Lane {
     fn is_contended(&self, now: Mono) -> bool {
         let waits = |it: &Started| !it.demand.is_large() && now.ms_since(it.at) > IN_LINE_MS;
         now < self.contended_until
-            || matches!(self.class, Class::Log | Class::Script)
+            || matches!(self.class, Class::Log | Class::Script | Class::SpanningScript)
                 && self.stuck.values().next().is_some_and(waits)
     }
 
@@ -233,7 +233,8 @@ impl Lane {
             self.last_success = now;
             if latency_us <= self.window.target_us() {
                 self.latest_quick = self.latest_quick.max(at);
-            } else if self.class == Class::Script && now.ms_since(at) > u64::from(WRITE_TIMEOUT_MS)
+            } else if matches!(self.class, Class::Script | Class::SpanningScript)
+                && now.ms_since(at) > u64::from(WRITE_TIMEOUT_MS)
             {
                 self.contended_until = now.plus_ms(SPANNING_TIMEOUT_MS);
             }

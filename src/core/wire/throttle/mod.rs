@@ -282,13 +282,14 @@ impl Throttle {
     }
 
     fn lane(&mut self, class: Class) -> &mut Lane {
-        let [read, write, log, rewrite, script, publish, scan] = &mut self.lanes;
+        let [read, write, log, rewrite, script, spanning, publish, scan] = &mut self.lanes;
         match class {
             Class::Read => read,
             Class::Write => write,
             Class::Log => log,
             Class::Rewrite => rewrite,
             Class::Script => script,
+            Class::SpanningScript => spanning,
             Class::Publish => publish,
             Class::Scan => scan,
         }

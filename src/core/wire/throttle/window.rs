@@ -94,7 +94,7 @@ impl Window {
         let (first_units, units_min, slack_us, target_us_max) = match class {
             Class::Read => (128, 64, 40_000, 500_000),
             Class::Write => (128, 64, 40_000, 700_000),
-            Class::Log | Class::Publish => (32, 32, 50_000, 700_000),
+            Class::Log | Class::SpanningScript | Class::Publish => (32, 32, 50_000, 700_000),
             Class::Rewrite => (4, 16, 50_000, 700_000),
             Class::Script => (2, 2, 50_000, 700_000),
             Class::Scan => (32, 8, 100_000, 500_000),
