@@ -167,6 +167,8 @@ pub const NAMES: &[&str] = &[
     "a replica aborted a transaction across partitions",
     "a command waited for a transaction across partitions",
     "a transaction across partitions waited for its keys",
+    "scripts of several clients shared a commit",
+    "the scripts of a refused group ran alone",
     "a watched key had changed",
     "a script waited for the next round to read its keys",
     "a blocked client was served",

@@ -68,6 +68,8 @@ struct Client {
     queue: VecDeque<Operation>,
     /// When the queue is due, or when a client that has backed off may have a new one.
     start_us: u64,
+    /// The node for its next request, if that is not drawn at random.
+    via: Option<usize>,
     sent: Option<Sent>,
     /// The WATCH of the next transaction, which joins the history together with that.
     watch: Option<Call>,
@@ -108,7 +110,8 @@ impl SpanningClients {
         let via = if let Form::Commit(_) = operation.form {
             io.node(client)
         } else {
-            Some(self.workload.random.random_range(0..io.hosts.len()))
+            let chosen = self.each[index].via.take();
+            chosen.or_else(|| Some(self.workload.random.random_range(0..io.hosts.len())))
         };
         if let Some(via) = via
             && (!operation.round.is_linearizable || io.hosts[via].has_bucket(LINEARIZABLE_BUCKET))
@@ -159,7 +162,7 @@ impl Sent {
     fn on_reply(&mut self, io: &mut Io<'_>, reply: &Reply) {
         let operation = &self.operation;
         match (reply, operation.form) {
-            (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript) => {}
+            (Reply::Null, Form::Commit(_)) | (Reply::Error(_), Form::AbortedScript(_)) => {}
             (Reply::Error(error), _) if model::as_result(error).is_none() => {
                 self.may_be_applied |= error.starts_with("UNKNOWN");
                 let is_fast =
@@ -238,14 +241,21 @@ impl ClientFamily for SpanningClients {
             workload.begin_round(io.env.has_primary());
         }
         *bursts_left -= 1;
+        let via = workload.node_for_group(*bursts_left, io.hosts.len());
         for (state, client) in each.iter_mut().zip(connections.clone()) {
             if state.sent.is_none() && state.queue.is_empty() && state.start_us <= io.env.now_us {
                 // A plain request matters most when a transaction is half done.
                 let is_plain = client != connections.start && workload.random.random_ratio(2, 3);
-                let (queue, steps) =
-                    if is_plain { (workload.series(), 8) } else { (workload.transaction(), 2) };
+                let (queue, steps) = if via.is_some() {
+                    (workload.group_member(), 1)
+                } else if is_plain {
+                    (workload.series(), 8)
+                } else {
+                    (workload.transaction(), 2)
+                };
                 let delay_us = workload.random.random_range(0..=steps * step_us(io.env));
                 (state.queue, state.start_us) = (queue.into(), io.env.now_us + delay_us);
+                state.via = via;
                 io.env.schedule(delay_us, SimEvent::Client { client });
             }
         }

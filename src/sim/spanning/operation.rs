@@ -65,7 +65,7 @@ pub(super) enum Form {
         loads: bool,
     },
     /// A script that is aborted after its commands.
-    AbortedScript,
+    AbortedScript(usize),
 }
 
 impl Round {
@@ -107,7 +107,7 @@ impl Operation {
         let keys = (0..KEYS.len()).filter(|&key| model::uses(&self.commands, key));
         let mut partitions = keys.map(|it| truth.partition(&Key::plain(self.round.key(KEYS[it]))));
         let first = partitions.next();
-        !matches!(self.form, Form::Plain | Form::Watch(_) | Form::AbortedScript)
+        !matches!(self.form, Form::Plain | Form::Watch(_) | Form::AbortedScript(_))
             && partitions.any(|it| Some(it) != first)
     }
 
@@ -131,7 +131,7 @@ impl Operation {
             }
             (Form::Script(declared), _) => script(declared, "return replies"),
             (Form::Function { declared, .. }, _) => call("FCALL", String::from("run"), declared),
-            (Form::AbortedScript, _) => script(1, "redis.pcall('flushall')"),
+            (Form::AbortedScript(declared), _) => script(declared, "redis.pcall('flushall')"),
         };
         let is_on_moved = self.commands[0].split(' ').nth(1) == Some(MOVED);
         let bucket = if self.round.is_linearizable && !is_on_moved {
@@ -165,7 +165,7 @@ impl Operation {
         nodes: &str,
     ) -> Vec<Call> {
         let role = match self.form {
-            Form::AbortedScript => return Vec::new(),
+            Form::AbortedScript(_) => return Vec::new(),
             Form::Plain => Role::Plain,
             Form::Watch(number) => Role::Watch(number),
             Form::Commit(number) => Role::Commit(number),

@@ -53,7 +53,7 @@ impl Workload {
                 loads: !self.has_library,
             },
             19..23 => Form::Script(self.random.random_range(0..=KEYS.len())),
-            _ => Form::AbortedScript,
+            _ => Form::AbortedScript(1),
         };
         let commands =
             if form == Form::Single { vec![self.on_several_keys(true)] } else { self.block() };
@@ -65,6 +65,21 @@ impl Workload {
         let Form::Commit(number) = form else { return vec![transaction] };
         let watch = format!("WATCH {}", self.keys()[..self.random.random_range(1..=2)].join(" "));
         vec![self.operation(Form::Watch(number), vec![watch]), transaction]
+    }
+
+    /// For one burst in ten, the node through which every client sends a script.
+    pub(super) fn node_for_group(&mut self, burst: u32, nodes: usize) -> Option<usize> {
+        let is_due = (self.round.number + u64::from(burst)).is_multiple_of(10);
+        is_due.then(|| self.random.random_range(0..nodes))
+    }
+
+    /// A script that may share its commit with those of other clients, and then plain requests.
+    pub(super) fn group_member(&mut self) -> Vec<Operation> {
+        let declared = self.random.random_range(2..=KEYS.len());
+        let aborts = self.random.random_ratio(1, 8);
+        let form = if aborts { Form::AbortedScript(declared) } else { Form::Script(declared) };
+        let commands = self.block();
+        [vec![self.operation(form, commands)], self.series()].concat()
     }
 
     /// A request on one key, and then reads of the others. If the first comes after a transaction,

@@ -12,6 +12,7 @@ use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Outcome, Reply, Request};
 use crate::hash::Key;
 use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
+use crate::marks::sometimes;
 use crate::redis::transaction::{first_named_key, is_spanning_script};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
@@ -181,9 +182,11 @@ fn answer(cx: &mut Context<'_>, redis: &mut Redis, members: Vec<Member>, reply: 
     if let [only] = &members[..] {
         return cx.answer(only.origin, Seq(0), reply);
     }
+    // A run has a result for each script, even an unknown one. A lost result is a fault.
     let mut values = Evaluated::in_reply(&reply).into_iter().flat_map(Evaluated::answers).cloned();
     for member in members {
         if let Reply::Evaluated { result, written } = &reply {
+            sometimes!("scripts of several clients shared a commit");
             let value = if member.scripts.is_run() {
                 Value::Array(values.by_ref().take(member.scripts.statements.len()).collect())
             } else {
@@ -193,6 +196,7 @@ fn answer(cx: &mut Context<'_>, redis: &mut Redis, members: Vec<Member>, reply: 
             let own = Reply::Evaluated { result: Box::new(own), written: written.clone() };
             cx.answer(member.origin, Seq(0), own);
         } else if matches!(&reply, Reply::Fault(fault) if fault.outcome() == Outcome::Refused) {
+            sometimes!("the scripts of a refused group ran alone");
             member.begin(cx, redis);
         } else {
             cx.answer(member.origin, Seq(0), reply.clone());

@@ -228,6 +228,15 @@ fn scripts_that_wait_for_one_key_share_a_commit_and_get_their_own_results() {
 }
 
 #[test]
+fn each_unknown_script_in_a_group_gets_its_own_error() {
+    let unknown = format!("EVALSHA {} 2 a b", "0".repeat(40));
+    let requests = [ADD_JOB, &unknown, &unknown].map(without_multi);
+    for reply in &at_once(&mut cluster(16, 200), requests)[1..] {
+        assert!(matches!(value(reply), Value::Error(line) if line.starts_with("NOSCRIPT")));
+    }
+}
+
+#[test]
 fn a_script_that_passes_a_limit_fails_without_the_others_of_its_group() {
     let mut world = cluster(16, 200);
     let too_long = "EVAL redis.call('incr','a')~redis.call('setrange','b',5000,'x') 2 a b";
