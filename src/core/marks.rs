@@ -181,6 +181,7 @@ pub const NAMES: &[&str] = &[
     "the collector checked a collection as soon as its head was dropped",
     "a snapshot kept a page",
     "a snapshot was moved to a cut",
+    "a replica was repaired for a backup",
     "a change of a page was written as a patch",
     "the collector deleted stale names",
     "a replica kept a former page while it caught up",

@@ -25,6 +25,7 @@ const PREFIX: &str = "log:whole";
 const KEYS: [&str; 3] = ["log:whole{a}", "log:whole{b}", "log:whole{c}"];
 /// A copy begins at one in so many ticks, or in four times as many if clients are frugal.
 const TICKS_PER_COPY: u32 = 8;
+const COPIES_PER_REPAIR: u32 = 3;
 /// Attempts to align the snapshots, after which a copy is given up.
 const ALIGNMENTS_MAX: u64 = 20;
 
@@ -62,6 +63,8 @@ enum Step {
     Scan,
     Changes(&'static str),
     Close(&'static str),
+    /// What a continuous backup asks for. It comes last, so that it hides no fault of the copy.
+    Repair,
 }
 
 impl Cuts {
@@ -100,7 +103,7 @@ impl Cuts {
     fn on_reply(&mut self, io: &mut Io<'_>, reply: &Value) {
         let backup = &mut self.backup;
         let step = backup.steps.pop_front().expect("a step was sent");
-        if let Step::Close(_) = step {
+        if let Step::Close(_) | Step::Repair = step {
             return;
         }
         if reply["ok"] == true && backup.alignments <= ALIGNMENTS_MAX {
@@ -116,6 +119,9 @@ impl Cuts {
         }
         (backup.steps, backup.cursor) =
             (backup.ids.keys().copied().map(Step::Close).collect(), None);
+        if io.env.rng_now(Family::Wire, self.link.client, 5).random_ratio(1, COPIES_PER_REPAIR) {
+            backup.steps.push_back(Step::Repair);
+        }
     }
 }
 
@@ -134,6 +140,7 @@ impl Backup {
             Step::Join(key) => (key, json!({"cmd": "SNAPSHOT_JOIN", "snapshot": self.name})),
             Step::Align => (PREFIX, of_cut("SNAPSHOT_ALIGN")),
             Step::Confirm => (PREFIX, of_cut("SNAPSHOT_CONFIRM")),
+            Step::Repair => (PREFIX, of_cut("SNAPSHOT_REPAIR")),
             Step::Scan => (PREFIX, scan),
             Step::Barrier(key) | Step::Changes(key) => of_key(key, "SNAPSHOT_CHANGES"),
             Step::Close(key) => of_key(key, "SNAPSHOT_CLOSE"),
@@ -170,7 +177,7 @@ impl Backup {
                     self.steps.push_front(step);
                 }
             }
-            Step::Align | Step::Confirm | Step::Barrier(_) | Step::Close(_) => {}
+            Step::Align | Step::Confirm | Step::Barrier(_) | Step::Close(_) | Step::Repair => {}
         }
     }
 }

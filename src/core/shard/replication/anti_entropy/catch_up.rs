@@ -5,6 +5,7 @@ use super::key_compare::Scope;
 use super::push::PushOp;
 use super::{AntiEntropy, Pair};
 use crate::causality::{ActorExt, PartitionClock};
+use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, Seq};
 use crate::shard::replica::{Condition, Duty};
@@ -46,6 +47,7 @@ impl AntiEntropy {
         let in_flight = self.backlogs.rounds_behind(node) + u32::from(!cx.view.is_near(node));
         let missing = owned.dot_log.missing(theirs, cx.partitions.round.saturating_sub(in_flight));
         if !missing.changes.is_empty() {
+            sometimes!("a replica was repaired for a backup");
             self.pairs.entry(pair).or_default().is_sending = true;
             PushOp::begin(cx, self, pair, missing.changes);
         }
