@@ -12,7 +12,7 @@ use super::write::Seen;
 use crate::causality::{Dot, Object, RoundId};
 use crate::hash::Token;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::protocol::consensus::{Append, Ballot, LogEntry, Phase};
+use crate::shard::protocol::consensus::{Append, Ballot, LogEntry, Phase, ReadSet};
 
 /// The most that are kept. Only the newest can be undecided, with two reads and one entry.
 const ROUNDS_MAX: usize = 8;
@@ -32,13 +32,12 @@ struct Round {
 }
 
 impl OpenRounds {
-    fn on_read(&mut self, append: &Append) {
-        let Some((serial, keys)) = &append.read else { return };
+    fn on_read(&mut self, (ballot, parent): (Ballot, u64), serial: u64, keys: &ReadSet) {
         if planted(ExtraBug::DeleteKnowsOnlyVotes) {
             return;
         }
-        let position = (append.ballot, append.head.id.index + 1);
-        let id = append.ballot.round_id(*serial);
+        let position = (ballot, parent + 1);
+        let id = ballot.round_id(serial);
         // A second read names only some keys, but a command may pass its id on to the others.
         let reads = self.0.iter_mut().filter(|it| it.position == position && it.last.is_none());
         for (_, earlier) in reads.flat_map(|it| &mut it.keys) {
@@ -85,7 +84,14 @@ impl Partition {
         if let Some(entry) = &append.entry {
             self.on_entry(append.ballot, entry);
         }
-        self.open_rounds.on_read(append);
+        if let Some((serial, keys)) = &append.read {
+            self.on_majority_read((append.ballot, append.head.id.index), *serial, keys);
+        }
+    }
+
+    /// Notes the read of the round that comes `after` this ballot and index.
+    pub(crate) fn on_majority_read(&mut self, after: (Ballot, u64), serial: u64, keys: &ReadSet) {
+        self.open_rounds.on_read(after, serial, keys);
     }
 
     pub(crate) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {

@@ -129,6 +129,24 @@ fn a_write_at_one_outlasts_an_offer_at_its_voter_and_at_its_leader() {
     }
 }
 
+/// At `all`, the leader reads before it proposes. The answers leave before the write is durable.
+#[test]
+fn a_write_at_one_outlasts_a_round_whose_leader_is_still_reading() {
+    for (write, expected) in writes().into_iter().take(2) {
+        let (case, mut world) = (format!("{write:?}"), world(1, 1));
+        (world.faults.delay_us, world.faults.sync_us) = (1, 50_000);
+        let before = world.sent["log append"];
+        let ticket = world.ask(0, 0, at(Consistency::All, increment()));
+        while world.sent["log append"] == before {
+            assert!(world.step_once());
+        }
+        assert!(!has_vote(&world, 0));
+        assert!(world.call(0, at(Consistency::One, write)).has_written());
+        check_after_cut(&mut world, expected, &case);
+        assert!(world.replies[&ticket].has_written());
+    }
+}
+
 #[test]
 fn a_write_to_a_majority_outlasts_the_vote_of_the_third_replica() {
     for level in [Consistency::Sloppy, Consistency::Quorum] {

@@ -182,6 +182,12 @@ impl Broadcaster {
         (self.due, self.next_poll) = (None, None);
         self.sent.copy_within(..TIMED_BROADCASTS - 1, 1);
         self.sent[0] = round.offer().is_none_or(|it| !it.is_held_back(env)).then_some(now);
+        // The leader's own replica is not sent the first read, but its deletes must know the round.
+        if let Some(read) = round.majority_read().filter(|read| read.serial == self.serial)
+            && let Some(open) = env.open_rounds()
+        {
+            open.on_majority_read((term.ballot, entry.head.id.index), read.serial, &read.keys);
+        }
         let must_accept = term.must_accept(env, entry);
         for node in env.quorums.members() {
             if env.cx.view.reaches(node) && term.member(node).skipped != self.serial {

@@ -57,7 +57,7 @@ pub(crate) struct MajorityRead {
     /// The same for the round's first read.
     pub(super) first_serial: u64,
     began: Mono,
-    keys: ReadSet,
+    pub(crate) keys: ReadSet,
     /// The leader, if the snapshot holds its answer already, as in the first read.
     included: Option<NodeId>,
     answers: BTreeMap<NodeId, Vec<Object>>,
