@@ -25,6 +25,7 @@ pub(crate) struct LogRequest {
     pub(crate) partition: PartitionId,
     pub(crate) job: Job,
     pub(crate) continuation: Continuation,
+    pub(crate) began: Mono,
     pub(crate) deadline: Mono,
 }
 
@@ -78,9 +79,9 @@ pub(crate) fn submit(
     job: Job,
     continuation: Continuation,
 ) {
-    let deadline = cx.now.mono.plus_ms(left_ms.into());
+    let (began, deadline) = (cx.now.mono, cx.now.mono.plus_ms(left_ms.into()));
     let id = cx.operations.open();
-    cx.submitted.push_back(LogRequest { id, partition, job, continuation, deadline });
+    cx.submitted.push_back(LogRequest { id, partition, job, continuation, began, deadline });
 }
 
 /// Sends a read or write of keys through the log of their partition.

@@ -233,7 +233,7 @@ impl Consensus {
         }
         // A log that exists finds out in its run whether this shard is still a replica.
         if let Some(log) = self.logs.get_mut(partition)
-            && !matches!(envelope.body, Body::Submit { .. })
+            && !matches!(envelope.body, Body::Submit { .. } | Body::Resubmit { .. })
         {
             if !log.absorbs(cx, from, &envelope.body) {
                 log.receive(from, cx.now.mono, envelope);
@@ -242,7 +242,9 @@ impl Consensus {
             return;
         }
         let is_replica = log_quorums(cx, partition).is_some();
-        if let Body::Submit { call, ref mut job, .. } = envelope.body {
+        if let Body::Submit { call, ref mut job, .. } | Body::Resubmit { call, ref mut job, .. } =
+            envelope.body
+        {
             if Some(from) != cx.view.me() && !forwards.is_news(from, call) {
                 return;
             }

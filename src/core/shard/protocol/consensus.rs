@@ -141,6 +141,8 @@ pub(crate) enum Body {
     Guarded(u64, Box<Abridged>),
     /// A guarded round has written nothing. There is no answer.
     GuardEnded(GuardId),
+    /// A `Submit` of a write whose earlier attempts have taken `waited_ms`.
+    Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Job },
 }
 
 /// Names the guard of a round. That of a later round is greater.
@@ -334,7 +336,7 @@ pub impl Envelope {
     /// The kind of message, for traces.
     fn name(&self) -> &'static str {
         match self.body {
-            Body::Submit { .. } => "log request",
+            Body::Submit { .. } | Body::Resubmit { .. } => "log request",
             Body::Done { .. } => "log reply",
             Body::Poll { .. } => "pre-vote",
             Body::Support => "support",

@@ -74,6 +74,7 @@ impl Consensus {
             node: me,
             call: cx.operations.call(submission.id, 0),
             arrived: cx.now.mono,
+            waited_ms: 0,
             deadline: submission.deadline,
         };
         let task = std::mem::replace(&mut submission.job.task, Task::Barrier);

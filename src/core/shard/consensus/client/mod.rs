@@ -67,6 +67,7 @@ struct Submission {
     partition: PartitionId,
     job: Job,
     continuation: Continuation,
+    began: Mono,
     deadline: Mono,
     /// When the next attempt is made, or the deadline.
     alarm: Alarm,
@@ -157,12 +158,13 @@ pub(super) fn on_view(cx: &mut Context<'_>, client: &mut LogClient) {
 
 impl Submission {
     fn new(request: LogRequest) -> Box<Self> {
-        let LogRequest { id, partition, job, continuation, deadline } = request;
+        let LogRequest { id, partition, job, continuation, began, deadline } = request;
         Box::new(Self {
             id,
             partition,
             job,
             continuation,
+            began,
             deadline,
             alarm: Alarm::default(),
             attempts: 0,
@@ -208,15 +210,13 @@ impl Submission {
         }
         let node = self.choose(cx, client, &quorums);
         let left_ms = remaining_ms_floor(now, self.deadline);
+        let leader_ms = left_ms.saturating_sub(self.margin_ms(cx, node, left_ms));
+        if leader_ms == 0 && self.attempts > 0 && self.job.task.is_write() {
+            return self.stop_attempts(cx, client);
+        }
         // Once all attempts have been turned away, the next one is a first attempt again.
         self.first_retry = self.may_be_applied().then(|| self.first_retry.unwrap_or(self.attempts));
         let round_trips = &cx.latency.round_trips;
-        let distance_ms = round_trips.allowance_ms(node);
-        // If the refusal of a late repeat did not return in time, the outcome would be unknown.
-        let return_ms = if self.open.is_empty() { 0 } else { 2 * distance_ms };
-        let margin_ms_max = u64::from(left_ms / 4) + return_ms;
-        let margin_ms = (u64::from(MARGIN_MS) + distance_ms).min(margin_ms_max);
-        let margin_ms = u32::try_from(margin_ms).expect("round trips are bounded");
         // A large transaction keeps many leaders busy, and takeovers would only add to that.
         let busy_ms = match self.job.task.command() {
             Some(command) => Size::of_command(command).extra_ms().min(left_ms) / 2,
@@ -224,12 +224,7 @@ impl Submission {
         };
         let retry_ms = Patience::LogLeader(&self.job).ms(cx).max(busy_ms.into())
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
-        let body = Body::Submit {
-            call: cx.operations.call(self.id, self.attempts.into()),
-            left_ms: left_ms.saturating_sub(margin_ms),
-            avoid: self.avoid.iter().copied().chain(self.referrer).collect(),
-            job: self.job_for(cx.view, node),
-        };
+        let body = self.message(cx, node, leader_ms);
         super::send_to_log(cx, node, Envelope { partition: self.partition, body });
         self.open.push((self.attempts, node, now));
         self.attempts += 1;
@@ -239,6 +234,41 @@ impl Submission {
         let is_local = quorums.is_single() && cx.view.is_me(node);
         let again = (self.is_repeatable() && !is_local).then(|| now.plus_ms(retry_ms << doublings));
         self.wait_until(cx, client, again);
+    }
+
+    /// How much earlier a leader must give up. A refusal that did not return in time would leave
+    /// the outcome unknown.
+    fn margin_ms(&self, cx: &Context<'_>, leader: NodeId, left_ms: u32) -> u32 {
+        let distance_ms = cx.latency.round_trips.allowance_ms(leader);
+        let ms_max = if !self.open.is_empty() {
+            u64::from(left_ms / 4) + 2 * distance_ms
+        } else if distance_ms > 0 && self.job.task.is_write() && !self.is_uncertain {
+            // The way back is no shorter for a write that has been turned away before.
+            self.deadline.ms_since(self.began) / 4
+        } else {
+            u64::from(left_ms / 4)
+        };
+        let ms = (u64::from(MARGIN_MS) + distance_ms).min(ms_max);
+        u32::try_from(ms).expect("round trips are bounded")
+    }
+
+    /// The next attempt. Between sites, a leader needs to know how long a write has waited
+    /// (`leader/requests/lateness.rs`).
+    #[inline]
+    fn message(&self, cx: &Context<'_>, node: NodeId, left_ms: u32) -> Body {
+        let call = cx.operations.call(self.id, self.attempts.into());
+        let avoid = self.avoid.iter().copied().chain(self.referrer).collect();
+        let job = self.job_for(cx.view, node);
+        if self.attempts > 0
+            && job.task.is_write()
+            && cx.latency.round_trips.longest_ms() > 0
+            && cx.view.has_level_5()
+        {
+            let waited_ms = u32::try_from(cx.now.mono.ms_since(self.began)).unwrap_or(u32::MAX);
+            Body::Resubmit { call, left_ms, waited_ms, avoid, job }
+        } else {
+            Body::Submit { call, left_ms, avoid, job }
+        }
     }
 
     /// The job as the next attempt sends it to a node.
@@ -432,7 +462,14 @@ impl Submission {
         if self.deadline.ms_since(now) > BACKOFF_MS && !(self.is_prolonged && self.may_be_applied())
         {
             self.attempt(cx, client);
-        } else if now < self.deadline && !self.open.is_empty() {
+        } else {
+            self.stop_attempts(cx, client);
+        }
+    }
+
+    /// Waits for the attempts that are open, and makes no other.
+    fn stop_attempts(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
+        if cx.now.mono < self.deadline && !self.open.is_empty() {
             self.wait_until(cx, client, None);
         } else {
             self.give_up(cx, client);

@@ -280,8 +280,11 @@ impl ConsensusLog {
     /// This node is no replica any more: its callers must ask elsewhere.
     pub(super) fn close(self) -> Vec<(Caller, Done)> {
         let submitted = self.inbox.into_iter().filter_map(|(node, arrived, envelope)| {
-            let Body::Submit { call, .. } = envelope.body else { return None };
-            Some((Caller { node, call, arrived, deadline: arrived }, Done::Elsewhere(None)))
+            let (Body::Submit { call, .. } | Body::Resubmit { call, .. }) = envelope.body else {
+                return None;
+            };
+            let caller = Caller { node, call, arrived, waited_ms: 0, deadline: arrived };
+            Some((caller, Done::Elsewhere(None)))
         });
         self.leader
             .into_iter()
@@ -406,10 +409,13 @@ impl Replica {
         (from, at): (NodeId, Mono),
         envelope: Box<Envelope>,
     ) {
+        let waited_ms =
+            if let Body::Resubmit { waited_ms: ms, .. } = envelope.body { ms } else { 0 };
         match envelope.body {
-            Body::Submit { call, left_ms, avoid, job } => {
+            Body::Submit { call, left_ms, avoid, job }
+            | Body::Resubmit { call, left_ms, avoid, job, .. } => {
                 let deadline = at.plus_ms(left_ms.into());
-                let caller = Caller { node: from, call, arrived: at, deadline };
+                let caller = Caller { node: from, call, arrived: at, waited_ms, deadline };
                 self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
             }
             Body::Poll { position } => self.on_poll(env, from, position, leader.is_some()),

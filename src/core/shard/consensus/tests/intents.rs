@@ -90,15 +90,15 @@ fn home_key() -> Key {
     key_where(|it| it != partition(&counter()))
 }
 
-fn born(time: u64) -> AttemptId {
+pub(super) fn born(time: u64) -> AttemptId {
     AttemptId { age: Arrival { time: Hlc(time), serial: 0 }, number: 0 }
 }
 
-fn read() -> Action {
+pub(super) fn read() -> Action {
     Action::Read { wanted: Wanted::Values, is_read_only: false }
 }
 
-fn step(id: AttemptId, key: &Key, action: Action) -> Step {
+pub(super) fn step(id: AttemptId, key: &Key, action: Action) -> Step {
     Step { keys: vec![key.clone()], patience_ms: INTENT_PATIENCE_MS, ..Step::new(id, action) }
 }
 
@@ -132,7 +132,7 @@ fn reply_to(world: &mut World, ticket: Ticket) -> Reply {
     world.replies[&ticket].clone()
 }
 
-fn run(world: &mut World, key: &Key, step: Step) -> StepReply {
+pub(super) fn run(world: &mut World, key: &Key, step: Step) -> StepReply {
     let ticket = send(world, key, step);
     StepReply::from_reply(reply_to(world, ticket)).unwrap()
 }

@@ -1,5 +1,6 @@
 //! Directed tests of the log in states that random runs rarely reach.
 
+mod deadlines;
 mod intents;
 mod isolation;
 mod leaders;

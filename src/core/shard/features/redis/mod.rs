@@ -80,7 +80,7 @@ impl Redis {
     /// here, and caches those that it carries.
     #[inline]
     pub(crate) fn attach_scripts(&mut self, envelope: &mut Envelope) {
-        if let Body::Submit { job, .. } = &mut envelope.body {
+        if let Body::Submit { job, .. } | Body::Resubmit { job, .. } = &mut envelope.body {
             job.task.scripts().for_each(|(digest, source)| self.scripts.attach(&digest, source));
         }
     }

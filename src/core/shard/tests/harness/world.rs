@@ -116,6 +116,8 @@ pub(crate) struct World {
     /// How far all wall clocks are ahead, in milliseconds.
     pub clock_lead_ms: u64,
     pub faults: Faults,
+    /// The shortest delay of a message between nodes, in microseconds.
+    pub distance_us: u64,
     pub random: Xoshiro256PlusPlus,
     pub oracle: Oracle,
     pub layout: Arc<Layout>,
@@ -165,6 +167,7 @@ impl World {
             now: Now { mono: Mono(1_000_000), unix_ms: 1_700_000_001_000 },
             clock_lead_ms: 0,
             faults,
+            distance_us: 0,
             random,
             oracle: Oracle::default(),
             layout,
@@ -211,6 +214,18 @@ impl World {
         Arc::make_mut(&mut self.layout).feature_level = level;
         self.publish();
         self
+    }
+
+    /// Moves all nodes so far apart, and tells their shards.
+    pub(crate) fn set_round_trip(&mut self, ms: u64) {
+        self.distance_us = ms * 1_000 / 2;
+        let ids = (0..self.nodes.len()).map(node_id);
+        for node in &mut self.nodes {
+            let estimates = ids.clone().filter(|&id| id != node.id).map(|id| (id, ms));
+            for unit in &mut node.units {
+                unit.shard.set_round_trips(estimates.clone().collect());
+            }
+        }
     }
 
     /// Skips the seconds after a change of the members, in which writes read a majority first.
@@ -646,7 +661,7 @@ impl World {
         }
         let copies = 1 + u64::from(self.random.random_range(0..100) < self.faults.doubled);
         for _ in 0..copies {
-            let mut delay = self.random.random_range(0..=self.faults.delay_us);
+            let mut delay = self.distance_us + self.random.random_range(0..=self.faults.delay_us);
             let (node, now_us) = (&mut self.nodes[to], self.now.mono.0);
             if node.message_cost_us > 0 {
                 node.busy_until_us = node.busy_until_us.max(now_us + delay) + node.message_cost_us;

@@ -37,7 +37,7 @@ const ITEM_BYTES: usize = 128;
 pub(super) fn estimated_bytes(envelope: &Envelope) -> usize {
     let payload = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
         append.entry.as_ref().map(|entry| entry.bytes() + ITEM_BYTES * entry.items.len())
-    } else if let Body::Submit { job, .. } = &envelope.body {
+    } else if let Body::Submit { job, .. } | Body::Resubmit { job, .. } = &envelope.body {
         job.task.command().map(Command::bytes)
     } else {
         None

@@ -82,6 +82,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         Abridged { append: append.clone(), basis: Some(Arc::clone(&basis)), omitted: Vec::new() };
     let bodies = [
         Body::Submit { call, left_ms: 1, avoid: Vec::new(), job: transaction(last) },
+        Body::Resubmit { call, left_ms: 1, waited_ms: 2, avoid: vec![PEER], job: job.clone() },
         Body::Submit { call, left_ms: 2_000, avoid: vec![PEER], job },
         Body::Append(Append { lags: Some(Vec::new()), ..append.clone() }),
         Body::Append(Append { entry: None, phase: Phase::Decided, ..append.clone() }),

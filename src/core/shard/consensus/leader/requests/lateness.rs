@@ -23,7 +23,8 @@ impl Waiter {
         let reserve_ms = if self.job.is_retry && self.job.has_node_id() {
             entry_ms
         } else {
-            entry_ms.min(now.ms_since(self.caller.arrived) / 2)
+            let waited_ms = u64::from(self.caller.waited_ms) + now.ms_since(self.caller.arrived);
+            entry_ms.min(waited_ms / 2)
         };
         self.caller.deadline <= now.plus_ms(reserve_ms)
     }

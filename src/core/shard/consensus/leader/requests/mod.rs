@@ -54,6 +54,8 @@ pub(crate) struct Caller {
     pub(crate) node: NodeId,
     pub(crate) call: CallId,
     pub(crate) arrived: Mono,
+    /// The time that earlier attempts have taken, if the coordinator has reported it.
+    pub(crate) waited_ms: u32,
     pub(crate) deadline: Mono,
 }
 
