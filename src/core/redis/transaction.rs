@@ -22,7 +22,6 @@ use super::{Arguments, aborted, needs_level, needs_upgrade, script};
 use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::{Expiry, Fault, PlacedBucket};
 use crate::causality::Dot;
-use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
 use crate::limits::{
     COMMAND_KEYS_MAX, SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX,
@@ -172,11 +171,6 @@ pub(crate) fn is_unconditional(transaction: &Transaction) -> bool {
 pub(crate) fn has_only_scripts(transaction: &Transaction) -> bool {
     let mut all = transaction.statements.iter().map(|it| Arguments::of(it, transaction.bucket));
     !transaction.is_block && all.all(|it| script::has_source(it) || script::has_digest(it))
-}
-
-/// Whether such a transaction declares keys of several partitions, and the cluster can run it.
-pub(crate) fn is_spanning_script(transaction: &Transaction, layout: &Layout) -> bool {
-    transaction.spans(layout.partitions) && layout.has_level_5() && has_only_scripts(transaction)
 }
 
 /// The first key among the arguments of its commands.

@@ -30,6 +30,7 @@ pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
+pub(crate) use features::redis::is_spanning_script;
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{

@@ -11,7 +11,7 @@ use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
-use crate::redis::transaction::is_spanning_script;
+use crate::shard::is_spanning_script;
 use crate::wire::check;
 
 /// In a single-partition bucket a connection has one run in flight, so that may be longer.

@@ -8,7 +8,7 @@ use crate::api::{Command, Consistency, Op, Request};
 use crate::cluster::View;
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
-use crate::redis::transaction::is_spanning_script;
+use crate::shard::is_spanning_script;
 
 /// So many bytes of a request or its reply weigh one unit.
 const UNIT_BYTES: usize = 4 * 1024;
