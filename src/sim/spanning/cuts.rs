@@ -46,6 +46,7 @@ struct Backup {
     steps: VecDeque<Step>,
     name: String,
     alignments: u64,
+    has_retried: bool,
     count_before: u64,
     /// The snapshot and the value of each key.
     ids: BTreeMap<&'static str, Value>,
@@ -105,6 +106,11 @@ impl Cuts {
         let step = backup.steps.pop_front().expect("a step was sent");
         if let Step::Close(_) | Step::Repair = step {
             return;
+        }
+        // Between distant sites a lock can outlast a scan. `backup create` then asks again too.
+        if step == Step::Scan && reply["ok"] != true && !backup.has_retried {
+            backup.has_retried = true;
+            return backup.steps.push_front(step);
         }
         if reply["ok"] == true && backup.alignments <= ALIGNMENTS_MAX {
             backup.take(step, reply);

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use crate::api::transaction::{Broadcast, Notice, Scope, Statement};
 use crate::api::{
-    BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, WriteContext,
+    BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, SnapshotAction,
+    SnapshotRequest, WriteContext,
 };
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key, PartitionId};
@@ -184,6 +185,16 @@ fn a_count_waits_for_an_intent() {
         let count = Request::new(Op::Count { bucket: BucketId::default() });
         assert_eq!(reply_after_cut(&mut world, COORDINATOR, count), Reply::Count(1));
     }
+}
+
+#[test]
+fn a_snapshot_of_a_partition_does_not_wait_for_the_key_that_names_it() {
+    let mut world = commit(cluster(3, 1), &["INCR"]);
+    let join = SnapshotRequest { key: locked(), action: SnapshotAction::Join { cut: 1 } };
+    let join = Request::new(Op::Conditional(Box::new(Command::Snapshot(Box::new(join)))));
+    let reply = world.call(4, join);
+    assert!(matches!(reply, Reply::Count(_)), "{reply:?}");
+    assert_eq!(open_intents(&world), 1);
 }
 
 #[test]
