@@ -296,6 +296,8 @@ impl Shard {
         let forwarded = budget.forwarded_requests().min(FORWARDED_DEDUP_MAX / shards);
         self.shared.requests.limit(budget.requests(shards), forwarded);
         self.features.redis.limit_scripts(budget.script_bytes());
+        let journal_bytes = budget.journal_bytes(self.shared.partitions.shards());
+        self.features.observers.journal.resize(journal_bytes);
     }
 
     /// Lets leaders keep decoded pages, but no more bytes than the table caches.

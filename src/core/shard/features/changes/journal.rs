@@ -148,6 +148,15 @@ impl Journal {
         self.active.as_ref().map_or(0, |entries| entries.bytes + entries.expiring.bytes)
     }
 
+    /// Follows a change of the memory budget.
+    pub(crate) fn resize(&mut self, bytes_max: usize) {
+        let Some(entries) = &mut self.active else { return };
+        entries.bytes_max = self.bytes_max.unwrap_or(bytes_max);
+        entries.expiring.shrink_to(entries.bytes_max / EXPIRING_SHARE);
+        entries.drop_excess();
+        entries.queue.shrink_to_fit();
+    }
+
     /// Extends its life. Returns `false` if there is no journal.
     pub(super) fn extend(&mut self) -> bool {
         let until = self.now.mono.plus_ms(JOURNAL_KEPT_MS);
@@ -226,6 +235,10 @@ impl Entries {
         self.bytes += change.bytes();
         self.queue.push_back(change);
         self.watchers.on_change(now);
+        self.drop_excess();
+    }
+
+    fn drop_excess(&mut self) {
         while self.bytes + self.expiring.bytes > self.bytes_max {
             let Some(dropped) = self.queue.pop_front() else { break };
             sometimes!("the journal of the change feed dropped an entry");
@@ -311,6 +324,15 @@ impl Change {
 }
 
 impl Expiring {
+    /// Forgets the keys that expire last.
+    fn shrink_to(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max
+            && let Some(&(_, token)) = self.due.last()
+        {
+            self.remove(token);
+        }
+    }
+
     fn insert(&mut self, change: Change) {
         self.bytes += change.bytes();
         self.due.insert((change.at_ms, change.token));
@@ -335,6 +357,24 @@ mod tests {
     use super::*;
     use crate::causality::{Actor, Dot, NodeTag};
     use crate::shard::protocol::changes::Bookmark;
+
+    #[test]
+    fn a_journal_follows_its_budget() {
+        let (id, mut journal) = (PartitionId(0), Journal::new());
+        journal.start(7, 1 << 20, vec![(id, PartitionClock::new())]);
+        let entries = journal.active.as_mut().unwrap();
+        for number in 0..100 {
+            let key = Key::plain(format!("k{number}"));
+            entries.push(Change::new(id, &key, Dots::new(), number), Mono(0));
+            entries.expiring.insert(Change::new(id, &key, Dots::new(), number));
+        }
+        let quarter = journal.memory_bytes() / 4;
+        journal.resize(quarter);
+        assert!(journal.memory_bytes() <= quarter);
+        let entries = journal.active.unwrap();
+        assert!((1..100).contains(&entries.first()));
+        assert_eq!(entries.floors[&id].offset, entries.first());
+    }
 
     #[test]
     fn an_adopted_clock_voids_offsets_once_a_position_has_come_from_another_journal() {
