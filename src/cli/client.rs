@@ -193,10 +193,15 @@ impl WriteLevel {
         Self { level: self.level.or(Some(default)), w: self.w }
     }
 
-    /// The level of a read that precedes these writes: `local` if they stay in the site.
+    /// The level of a read that precedes these writes: `local` if they stay in the site, and
+    /// `quorum` if they need not reach every site.
     pub(crate) fn to_read_first(&self, otherwise: Level) -> ReadLevel {
-        let local = self.level.filter(|&level| level == Level::Local);
-        ReadLevel { level: local.or(Some(otherwise)), r: None }
+        let level = match self.level {
+            Some(Level::Local) => Level::Local,
+            Some(Level::One | Level::Sloppy | Level::Quorum | Level::Strict) => Level::Quorum,
+            Some(Level::Each | Level::All) | None => otherwise,
+        };
+        ReadLevel { level: Some(level), r: None }
     }
 
     /// `call` with the level, if one was given.
@@ -400,6 +405,17 @@ mod tests {
     use std::thread::{self, JoinHandle};
 
     use super::*;
+
+    #[test]
+    fn the_read_before_a_write_needs_no_site_that_the_write_does_without() {
+        for (level, read) in [
+            (None, Level::Each),
+            (Some(Level::Quorum), Level::Quorum),
+            (Some(Level::Local), Level::Local),
+        ] {
+            assert_eq!(WriteLevel { level, w: None }.to_read_first(Level::Each).level, Some(read));
+        }
+    }
 
     /// A mock node that reads one line from each of `replies.len()` connections and sends the
     /// reply, or closes the connection on `None`. The thread returns the requests.
