@@ -97,16 +97,16 @@ impl GroupOp {
         let newest = redis.groups.get(&key).and_then(|&id| cx.operations.take_as::<Self>(id));
         let until = cx.now.mono.plus_ms(WAIT_MS_MAX);
         let Some(mut group) = newest else {
-            let group = Self::new(cx, redis, key, vec![member], until);
+            let group = Box::new(Self::new(cx, redis, key, vec![member], until));
             return cx.start(group.id, group, |it, cx| it.run(cx, redis));
         };
         if matches!(group.stage, Stage::Running { .. }) {
-            let next = Self::new(cx, redis, key, vec![member], until);
+            let next = Box::new(Self::new(cx, redis, key, vec![member], until));
             cx.wait(next.id, Some(next));
         } else if group.accepts(&member) {
             group.members.push(member);
         } else {
-            let next = Self::new(cx, redis, key, vec![member], until);
+            let next = Box::new(Self::new(cx, redis, key, vec![member], until));
             cx.wait(next.id, Some(next));
             group.stage = Stage::Gathering { until: cx.now.mono };
         }
@@ -119,10 +119,10 @@ impl GroupOp {
         key: Key,
         members: Vec<Member>,
         until: Mono,
-    ) -> Box<Self> {
+    ) -> Self {
         let id = cx.operations.open();
         redis.groups.insert(key.clone(), id);
-        Box::new(Self { id, key, members, stage: Stage::Gathering { until } })
+        Self { id, key, members, stage: Stage::Gathering { until } }
     }
 
     fn accepts(&self, member: &Member) -> bool {
@@ -166,7 +166,7 @@ impl GroupOp {
             }
             cx.wait(newest, Some(next));
         } else if self.members.len() > 1 {
-            let next = Self::new(cx, redis, self.key.clone(), Vec::new(), due);
+            let next = Box::new(Self::new(cx, redis, self.key.clone(), Vec::new(), due));
             cx.wait(next.id, Some(next));
         } else {
             redis.groups.remove(&self.key);
