@@ -4,10 +4,14 @@
 //!
 //! A key is read in the instant when it is written, and has at most two writes, so that no later
 //! invalidation hides a missed one. "Soon" is counted in replies, because a node may be frozen.
+//!
+//! A quorum read may show a write that only a minority has, and the next may miss it. If the cache
+//! has what was stored last, there is no change to report; the summary counts such runs.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use peerage_core::shard::Record;
 use rand::RngExt as _;
 
 use super::clients::family::ClientFamily;
@@ -18,6 +22,7 @@ use super::world::{Family, Place};
 
 const INVALIDATED: &str = "U4 a stale cache is invalidated";
 const WRONG_CLOCKS: &str = "a cached value expired while clocks were wrong";
+const WENT_BACK: &str = "a cache had the newest value, and a later read missed it";
 const PREFIX: &str = "log:tracked";
 /// A client sends one read in a tick, so these take at least five seconds.
 const REPLIES_MAX: u64 = 50;
@@ -30,6 +35,8 @@ pub(super) struct Trackers {
     each: Vec<Tracker>,
     ticks: u64,
     is_writing: bool,
+    /// The value in the last put of each key, on any node.
+    stored: BTreeMap<u64, Reply>,
 }
 
 /// The state of one connection.
@@ -54,7 +61,17 @@ fn has_ttl(key: u64) -> bool {
 impl Trackers {
     pub(super) fn new(connections: Range<usize>) -> Self {
         let each = connections.clone().skip(1).map(|_| Tracker::default()).collect();
-        Self { connections, each, ticks: 0, is_writing: false }
+        Self { connections, each, ticks: 0, is_writing: false, stored: BTreeMap::new() }
+    }
+
+    pub(super) fn on_put(&mut self, records: &[Box<Record>]) {
+        for record in records {
+            let number = record.key.bytes.strip_prefix(PREFIX.as_bytes());
+            if let Some(key) = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
+                let text = record.object.winner().map(|it| it.payload.escape_ascii().to_string());
+                self.stored.insert(key, text.map_or(Reply::Null, Reply::Text));
+            }
+        }
     }
 }
 
@@ -75,7 +92,7 @@ impl Tracker {
         self.stale.retain(|key, _| self.cached.contains_key(key));
     }
 
-    fn on_reply(&mut self, io: &mut Io<'_>, reply: &Reply) {
+    fn on_reply(&mut self, io: &mut Io<'_>, reply: &Reply, stored: &BTreeMap<u64, Reply>) {
         (self.awaited, self.replies) = (self.awaited - 1, self.replies + 1);
         let is_error = matches!(reply, Reply::Error(_));
         self.has_failed |= is_error && self.key.is_none();
@@ -87,7 +104,10 @@ impl Tracker {
         }
         for (key, _) in self.stale.extract_if(.., |_, since| *since + REPLIES_MAX < self.replies) {
             let has_wrong_clocks = has_ttl(key) && io.truth.health.clock_error_us > 0;
-            if !io.env.books.excuses(WRONG_CLOCKS, has_wrong_clocks) {
+            let is_newest = !has_ttl(key) && stored.get(&key) == self.cached.get(&key);
+            if !io.env.books.excuses(WRONG_CLOCKS, has_wrong_clocks)
+                && !io.env.books.excuses(WENT_BACK, is_newest)
+            {
                 let mode = if self.is_broadcast { "its prefix" } else { "it" };
                 let value = &self.cached[&key];
                 let text = format!("{PREFIX}{key} stays {value:?} for a client that tracks {mode}");
@@ -110,7 +130,7 @@ impl ClientFamily for Trackers {
                 [Reply::Text(kind), names] if kind == "invalidate" => {
                     tracker.on_invalidation(names);
                 }
-                _ => tracker.on_reply(io, &reply),
+                _ => tracker.on_reply(io, &reply, &self.stored),
             }
         }
         true

@@ -82,7 +82,7 @@ pub(super) struct Clients {
     pub(super) weak_writers: WeakWriters,
     pub(super) cuts: Cuts,
     health_checks: HealthChecks,
-    trackers: Trackers,
+    pub(crate) trackers: Trackers,
     pub(super) consumers: Consumers,
     pub(super) transactions: Transactions,
     pub(super) pipelines: Vec<PipelineClient>,

@@ -448,6 +448,7 @@ impl World {
             Effect::Contact(it) => self.clients.weak_writers.on_contact(place, it, self.env.now_us),
             Effect::Put(shard, seq, batch) => {
                 self.clients.observe(&batch.records, self.env.now_us);
+                self.clients.trackers.on_put(&batch.records);
                 self.clients.weak_writers.on_put(place, &batch.records, self.env.now_us);
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
