@@ -59,14 +59,12 @@ impl Cluster {
         if mine.layout.cluster != newest.cluster {
             return;
         }
-        let trusted = mine.layout.roles.contains_key(&from);
         let next = mine.layout.epoch + 1;
         let first_epoch = chain.first().map_or(next, |layout| layout.epoch);
         if first_epoch > next && asked_from != Some(next) {
             return self.cx.send(from, Message::LayoutPull { from_epoch: next });
         }
-        if first_epoch > next && !trusted {
-            // It joined after the gap, so asking it again is useless. Gossip finds an older member.
+        if first_epoch > next && !self.cx.chain.may_skip_to(newest, from) {
             return;
         }
         if first_epoch > next {

@@ -79,6 +79,16 @@ impl Chain {
         !self.lists(node) && self.links.iter().any(|link| link.layout.roles.contains_key(&node))
     }
 
+    /// Whether to believe a node's newest layout across a gap, where no hash can be checked.
+    ///
+    /// A member that joined during the gap counts too, because every earlier one may be gone. But
+    /// if its layout lists a removed node, it is from the other side of a forced removal. That
+    /// shows only while a link from before the removal is kept.
+    pub(crate) fn may_skip_to(&self, layout: &Layout, from: NodeId) -> bool {
+        let is_fork = layout.roles.keys().any(|&node| self.has_removed(node));
+        self.lists(from) || layout.roles.contains_key(&from) && !is_fork
+    }
+
     /// The links from `epoch` on, as far as they are kept.
     pub(crate) fn since(&self, epoch: u64) -> Vec<Arc<Layout>> {
         self.links

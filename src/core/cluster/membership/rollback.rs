@@ -337,10 +337,10 @@ impl RollbackDetector {
         // A disk from a backup may have missed ring changes. The verdict waits for the current
         // layout, so that a rebuild covers the partitions that this node owns today.
         let own = cx.chain.durable(&cx.journal).map_or(0, |link| link.layout.epoch);
-        let is_behind = cx
-            .links
-            .iter()
-            .any(|(node, peer)| cx.chain.lists(node) && peer.hello.layout_epoch > own);
+        // Only members answer, including those that an old layout does not list.
+        let is_member = |node| cx.chain.lists(node) || own > 0 && self.answered.contains(&node);
+        let is_behind =
+            cx.links.iter().any(|(node, peer)| is_member(node) && peer.hello.layout_epoch > own);
         self.is_catching_up = is_behind && self.is_checking();
         if !self.is_catching_up {
             self.conclude(cx);

@@ -1,8 +1,12 @@
 //! Ring changes in the control plane alone: the order of their links, commands and refusals. The
 //! tests stand in for the shards by reporting when they like.
 
+use std::sync::Arc;
+
 use super::membership::bootstrapped;
 use super::world::{World, settings};
+use crate::cluster::journal::CHAIN_LINKS_MAX;
+use crate::cluster::layout::chain::Chain;
 use crate::cluster::ring::{self, Command, Obstacle, Plan, ShardReport, Stage, Status};
 use crate::cluster::{ClusterExt, LayoutRingExt, Phase, Refusal};
 
@@ -322,6 +326,46 @@ fn a_lost_majority_needs_force_and_all_of_its_names() {
     assert_eq!((plan.partitions_lost, plan.partitions_at_risk, plan.copies), (0, 16, 1));
     settle(&mut world);
     assert_eq!(world.layout(0).unwrap().voters, [world.id(0)]);
+}
+
+#[test]
+fn a_restored_node_skips_a_gap_although_every_member_that_it_knew_is_gone() {
+    let mut world = bootstrapped(2);
+    let old = world.layout(0).unwrap().epoch;
+    world.back_up(0);
+    for number in 2..4 {
+        join(&mut world, number, true);
+        settle(&mut world);
+    }
+    run(&mut world, 0, Command::Remove(name("n1"))).unwrap();
+    settle(&mut world);
+    assert!(!world.is_up(1) && world.layout(0).unwrap().epoch > old + CHAIN_LINKS_MAX);
+    world.kill(0);
+    world.restore(0);
+    world.nodes[0].notices.clear();
+    world.start(0);
+    world.run_ms(6_000);
+    world.assert_converged();
+    assert!(world.reaches(0, 2) && world.reaches(0, 3), "{}", world.describe());
+    // The rebuild must cover the partitions of the current layout.
+    let notices = &world.nodes[0].notices;
+    let place = |text: &str| notices.iter().position(|it| it.contains(text)).unwrap();
+    assert!(place("adopted layout") < place("Rebuilding"), "{notices:?}");
+}
+
+#[test]
+fn no_node_skips_a_gap_to_a_layout_with_a_member_that_it_knows_is_removed() {
+    let world = bootstrapped(3);
+    let first = Arc::clone(world.layout(0).unwrap());
+    let newcomer = settings(3, &[1]);
+    let mut offered = first.with_new_members([(newcomer.node(), newcomer.role())].into());
+    let mut second = first.successor();
+    second.roles.remove(&world.id(1));
+    let chain = Chain::recovered(vec![first, Arc::new(second)]);
+    assert!(!chain.may_skip_to(&offered, world.id(1)));
+    assert!(!chain.may_skip_to(&offered, newcomer.node()));
+    offered.roles.remove(&world.id(1));
+    assert!(chain.may_skip_to(&offered, newcomer.node()));
 }
 
 #[test]
