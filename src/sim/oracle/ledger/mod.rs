@@ -53,6 +53,8 @@ pub(crate) struct Ledger {
     corrupted: BTreeMap<Place, BTreeMap<Key, u64>>,
     /// The same in the backup of each disk.
     corrupted_in_backup: BTreeMap<Place, BTreeMap<Key, u64>>,
+    /// The Values that a fault has hit on any disk of a node, which may return as a backup.
+    corrupted_values: BTreeMap<Place, BTreeSet<Key>>,
     /// The highest dot that each process has put of an actor of its own.
     minted: BTreeMap<(u64, PartitionId, Actor), u64>,
 }
@@ -172,6 +174,7 @@ impl Ledger {
         file: FileName,
     ) -> Vec<(Event, bool)> {
         let mut events = self.read(place, node, disk, file, None);
+        self.discard_holders_of_lost_values(place);
         let held = self.held.entry(place).or_default();
         events.retain(|&(event, _)| held.insert(event));
         if let Some(in_memory) = self.in_memory.get_mut(&place) {
@@ -315,20 +318,26 @@ impl Ledger {
     /// node is responsible only for the hints that remain.
     pub(crate) fn note_corruption(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
         let holders = self.holders_of_values(place, file, bytes);
+        self.note_corrupt_values(place, file, bytes);
         for (file, bytes) in holders.into_iter().chain([(file, bytes.clone())]) {
-            let Some(segment_file) = self.segment_files.get_mut(&(place, file)) else { continue };
-            for found in segment_file.records.extract_if(.., |record| record.touches(&bytes)) {
-                if let InspectedKind::Key(record) = found.contents {
-                    let lsn = self.corrupted.entry(place).or_default().entry(record.key);
-                    lsn.and_modify(|lsn| *lsn = found.lsn.max(*lsn)).or_insert(found.lsn);
-                }
-            }
+            self.discard(place, file, &bytes);
         }
         let mut kept = Kept::new();
         for (_, segment_file) in self.segment_files_of(place) {
             segment_file.note_hints(&mut kept);
         }
         self.kept.insert(place, kept);
+    }
+
+    /// Takes out the records that overlap these bytes, and notes their keys as corrupted.
+    fn discard(&mut self, place: Place, file: FileName, bytes: &Range<u64>) {
+        let Some(segment_file) = self.segment_files.get_mut(&(place, file)) else { return };
+        for found in segment_file.records.extract_if(.., |record| record.touches(bytes)) {
+            if let InspectedKind::Key(record) = found.contents {
+                let lsn = self.corrupted.entry(place).or_default().entry(record.key);
+                lsn.and_modify(|lsn| *lsn = found.lsn.max(*lsn)).or_insert(found.lsn);
+            }
+        }
     }
 
     /// Rereads a disk after a power loss. Unsynced data that happened to survive counts once it is
@@ -352,6 +361,7 @@ impl Ledger {
                 .and_then(|segment_file| Some(segment_file.records.first()?.lsn))
                 .or(next);
         }
+        self.discard_holders_of_lost_values(place);
     }
 
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
