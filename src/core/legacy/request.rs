@@ -45,7 +45,12 @@ pub struct Request {
 impl Request {
     /// A request for `op` with the default consistency level and timeout.
     pub fn new(op: Op) -> Self {
-        api::Request::new(op).into()
+        let mut own = api::Request::new(op);
+        // Here scans and counts keep their released default.
+        if matches!(own.op, Op::Scan(_) | Op::Count { .. }) {
+            own.left_ms = crate::limits::READ_TIMEOUT_MS;
+        }
+        own.into()
     }
 
     /// Whether the request returns the value that it replaces. Only one leader may execute such a

@@ -44,7 +44,8 @@ fn a_variation_is_the_flag_previous() {
 
 #[test]
 fn a_chosen_timeout_is_no_default_in_the_released_request() {
-    let mut own = count();
+    assert_eq!(Request::new(count().op).left_ms, 1_000);
+    let mut own = api::Request::new(Op::Get { key: Key::plain("k") });
     assert_eq!(Request::from(own.clone()).left_ms, 1_000);
     own.set_timeout(Some(1_000), 0);
     assert_eq!(Request::from(own).left_ms, 999);
