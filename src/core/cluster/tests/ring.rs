@@ -356,15 +356,14 @@ fn a_restored_node_skips_a_gap_although_every_member_that_it_knew_is_gone() {
 #[test]
 fn no_node_skips_a_gap_to_a_layout_with_a_member_that_it_knows_is_removed() {
     let world = bootstrapped(3);
-    let first = Arc::clone(world.layout(0).unwrap());
-    let newcomer = settings(3, &[1]);
-    let mut offered = first.with_new_members([(newcomer.node(), newcomer.role())].into());
-    let mut second = first.successor();
-    second.roles.remove(&world.id(1));
-    let chain = Chain::recovered(vec![first, Arc::new(second)]);
-    assert!(!chain.may_skip_to(&offered, world.id(1)));
-    assert!(!chain.may_skip_to(&offered, newcomer.node()));
-    offered.roles.remove(&world.id(1));
+    let without = Arc::clone(world.layout(0).unwrap());
+    let [removed, newcomer] = [3, 4].map(|number| settings(number, &[1]));
+    let with = without.with_new_members([(removed.node(), removed.role())].into());
+    let [forked, offered] = [&with, &*without]
+        .map(|layout| layout.with_new_members([(newcomer.node(), newcomer.role())].into()));
+    let chain = Chain::recovered(vec![Arc::new(with), without]);
+    assert!(!chain.may_skip_to(&forked, removed.node()));
+    assert!(!chain.may_skip_to(&forked, newcomer.node()));
     assert!(chain.may_skip_to(&offered, newcomer.node()));
 }
 
