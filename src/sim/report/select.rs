@@ -52,7 +52,7 @@ impl Focus {
             let named = event.keys.first().filter(|key| !key.bytes.is_empty());
             let named = named.map(|key| with_stored_bucket(events, key));
             let mut minted = minted_of(events, &dots);
-            // Each partition numbers its dots anew, so other keys may have equal ones.
+            // Dots are unique only within a partition, so other keys may have equal ones.
             let is_own = |event: &TraceEvent| event.keys.first() == named;
             let own: Vec<Dot> = minted.iter().filter(|it| is_own(it.0)).map(|it| it.1).collect();
             minted.retain(|(event, dot, _)| is_own(event) || !own.contains(dot));

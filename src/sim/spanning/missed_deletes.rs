@@ -2,7 +2,7 @@
 //!
 //! The transaction's value then stays, although no serial order explains that. The replicas cannot
 //! tell it from a write that began after the delete, and such a write must not be lost. The verdict
-//! rests on each replica's messages and records, and never on the delete's own markers.
+//! uses each replica's messages and records, and never the rounds that the delete itself names.
 
 use std::collections::BTreeMap;
 

@@ -64,7 +64,7 @@ impl Cluster {
         if first_epoch > next && asked_from != Some(next) {
             return self.cx.send(from, Message::LayoutPull { from_epoch: next });
         }
-        // While a known member is linked, only the word of such a member counts.
+        // An unknown sender is trusted only while no known member is connected.
         let known = &self.cx.chain;
         let is_trusted = known.lists(from) || !self.cx.links.iter().any(|(it, _)| known.lists(it));
         if first_epoch > next && !(is_trusted && known.may_skip_to(newest, from)) {
