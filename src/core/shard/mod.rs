@@ -55,3 +55,4 @@ pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse}
 pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};
+pub(crate) use view::{Demand, resolve_level};

@@ -2,6 +2,7 @@
 //! reached, and which policies and features apply.
 
 pub(crate) mod conversion;
+mod level;
 pub(crate) mod placement;
 pub(crate) mod plan;
 mod quorum;
@@ -17,8 +18,9 @@ use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, Vi
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
+pub(crate) use level::{Demand, resolve_level};
 pub(crate) use plan::{Facts, Path, is_ordered_change, plan_at_leader};
-pub(crate) use quorum::{Demand, Quorum};
+pub(crate) use quorum::Quorum;
 pub(crate) use replica_set::{KeyPlacement, REPLICA_SET_MAX, ReplicaSet, Routing};
 use sites::SiteIndex;
 

@@ -19,7 +19,7 @@
 //!
 //! | case | `GETSET` | `GETDEL` | `KEEPTTL`, past expiry | `DEL`, `EXPIRE` |
 //! | --- | --- | --- | --- | --- |
-//! | level `one`, `w` below a majority, or a context token | plain | plain | plain | plain |
+//! | the level or `w` asks no majority, or a context token | plain | plain | plain | plain |
 //! | level `local` | log | log | plain | plain |
 //! | no reachable majority, and `r` below a majority | plain | plain | plain | plain |
 //! | no reachable majority | plain | log | plain | log |
@@ -175,19 +175,19 @@ fn plan_write(request: &Request, key: &Key, view: &ShardView, facts: Facts<'_>) 
     let is_ordered = || {
         if is_put {
             may_be_ordered(request, key, view, facts.has_plain_attempt)
-                && needs_majority(request, view, &place)
+                && may_wait_for_log(request, view, &place)
         } else {
             is_ordered_change(request, view, &place, facts.has_plain_attempt)
         }
     };
     // All attempts of a request with an id must take the same path, or none finds the others.
     let may_skip_log = || request.request_id.is_none() && (facts.is_alone_and_idle)(&place);
-    let uses_log = returns_old_value && needs_majority(request, view, &place)
+    let uses_log = returns_old_value && may_wait_for_log(request, view, &place)
         || changes_old_value && is_ordered() && !may_skip_log();
     if !uses_log {
         Path::Plain
     } else if is_put
-        && request.level == Consistency::Sloppy
+        && Demand::of_write(request).allows_hints()
         && view.has_fallbacks(&place.replica_set)
     {
         Path::LogOrPlain
@@ -224,16 +224,13 @@ fn may_be_ordered(
         && !has_plain_attempt(key)
 }
 
-/// Whether a write that depends on the old value needs a majority anyway.
-fn needs_majority(request: &Request, view: &ShardView, place: &KeyPlacement) -> bool {
-    let majority = Quorum::majority(&place.replica_set);
-    let is_majority =
-        |number: Option<u8>| number.is_none_or(|it| usize::from(it) >= majority.size());
-    let reads_majority = matches!(request.op, Op::Delete { .. }) && is_majority(request.r);
+/// Whether a write that depends on the old value loses no availability by using the log.
+fn may_wait_for_log(request: &Request, view: &ShardView, place: &KeyPlacement) -> bool {
+    let (writes, replicas) = (Demand::of_write(request), &place.replica_set);
+    let reads_majority = matches!(request.op, Op::Delete { .. })
+        && Demand::of_read(request).needs_majority(replicas.len());
+    let has_majority = || reads_majority || Quorum::majority(replicas).is_reachable(view);
     // At `local` the plain path would succeed, and two sites could take the same old value.
-    let is_local = Demand::of_write(request).is_local();
-    request.level != Consistency::One
-        && view.layout().is_some_and(Layout::has_level_2)
-        && is_majority(request.w)
-        && (reads_majority || is_local || majority.is_reachable(view))
+    view.layout().is_some_and(Layout::has_level_2)
+        && (writes.is_local() || writes.needs_majority(replicas.len()) && has_majority())
 }

@@ -9,24 +9,13 @@
 //! only within that site, so its coordinator and its leader mean the same one. At `each`, every
 //! site needs a majority of its own, except one whose replicas are all being removed as dead.
 
-use super::ShardView;
+use super::{Demand, ShardView};
 use crate::api::{Consistency, Fault, Request};
 use crate::causality::NodeId;
 use crate::cluster::SiteId;
 use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::protocol::{BATCH_LOG_BUCKET, byte, unavailable};
-
-/// How many replicas a request asks for, whatever the size of the replica set.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Demand {
-    pub(crate) level: Consistency,
-    /// The request's `r` or `w`, which overrides the level.
-    number: Option<u8>,
-    is_write: bool,
-    /// Whether a read makes its result durable on a majority before it replies.
-    pub(crate) is_strict: bool,
-}
+use crate::shard::protocol::{byte, unavailable};
 
 /// The answers that a request needs from the replicas of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -46,60 +35,6 @@ enum Scope<'a> {
     All,
     Site(&'a ShardView, SiteId),
     EachSite(&'a ShardView),
-}
-
-impl Demand {
-    pub(crate) const ONE: Self =
-        Self { level: Consistency::One, number: None, is_write: false, is_strict: false };
-    const MAJORITY: Self = Self::at(Consistency::Quorum);
-
-    pub(crate) const fn at(level: Consistency) -> Self {
-        Self { level, ..Self::ONE }
-    }
-
-    pub(crate) fn of_read(request: &Request) -> Self {
-        let (level, number) = (request.level.with_number(request.r), request.r);
-        let demand = Self { number, ..Self::at(level) };
-        // `local` and `each` have no strict form that a request could name, and a replay needs one.
-        let is_replay = || demand.is_by_site() && request.op.bucket() == Some(BATCH_LOG_BUCKET);
-        Self { is_strict: level == Consistency::Strict || is_replay(), ..demand }
-    }
-
-    pub(crate) fn of_write(request: &Request) -> Self {
-        let (level, number) = (request.level.with_number(request.w), request.w);
-        Self { number, is_write: true, ..Self::at(level) }
-    }
-
-    /// Whether the request must stay within this node's site.
-    pub(crate) fn is_local(self) -> bool {
-        self.level == Consistency::Local
-    }
-
-    pub(crate) fn is_by_site(self) -> bool {
-        matches!(self.level, Consistency::Local | Consistency::Each)
-    }
-
-    /// A majority, counted by site if this is. It is for what a request does on its own behalf.
-    pub(crate) fn majority(self) -> Self {
-        if self.is_by_site() { Self::at(self.level) } else { Self::MAJORITY }
-    }
-
-    /// Any one replica that may be asked.
-    pub(crate) fn one(self) -> Self {
-        if self.is_local() { Self { number: Some(1), ..Self::at(self.level) } } else { Self::ONE }
-    }
-
-    /// The request at this level.
-    pub(crate) fn applied_to(self, mut request: Request) -> Request {
-        request.set_consistency(self.level);
-        request
-    }
-
-    #[inline]
-    fn size(self, replicas: usize) -> usize {
-        let by_level = self.level.level().required(replicas);
-        self.number.map_or(by_level, |it| usize::from(it).min(replicas))
-    }
 }
 
 impl<'a> Quorum<'a> {
@@ -201,10 +136,9 @@ impl<'a> Quorum<'a> {
 
     /// Whether the request is ordered with transactions, and so waits for their locks.
     pub(crate) fn awaits_intents(self) -> bool {
-        let Demand { level, number, .. } = self.demand;
-        (level != Consistency::One || number.is_some())
-            && !self.demand.is_local()
-            && self.is_majority()
+        // A strict read asks a majority even if its `r` is lower.
+        let is_raised = || self.demand.is_strict && !self.demand.is_local() && self.is_majority();
+        self.demand.needs_majority(self.replicas.len()) || is_raised()
     }
 
     /// Whether a replica's answer counts.
@@ -297,7 +231,7 @@ impl<'a> Quorum<'a> {
             let Err(fault) = set.check_reachable(view) else { continue };
             let fallbacks = view.fallbacks(id).into_iter().filter(|&node| reaches(node)).count();
             let replaceable = set.count(|node| !reaches(node) && view.may_hint_for(node));
-            let is_sloppy = self.demand.level == Consistency::Sloppy && set.count(reaches) > 0;
+            let is_sloppy = self.demand.allows_hints() && set.count(reaches) > 0;
             if !is_sloppy || fallbacks.min(replaceable) < set.missing(reaches) {
                 return Err(fault);
             }

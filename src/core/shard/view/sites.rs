@@ -1,7 +1,7 @@
 //! What a shard needs to know about sites. A cluster without sites is one site.
 
 use super::ShardView;
-use crate::api::{Consistency, Fault, Request};
+use crate::api::Fault;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
 use crate::cluster::{LayoutRingExt, LayoutSitesExt, SiteId, View};
@@ -77,21 +77,6 @@ impl ShardView {
         layout.stage() == Some(Stage::Joint)
             && target.is_some_and(|target| !target.iter().any(|&node| self.is_near(node)))
             && !planted(ExtraBug::LeavingSiteWritesAlone)
-    }
-
-    /// Turns `local` and `each` into `quorum` where they add nothing to it: without sites, and
-    /// where the log orders every read and write. A site that is being removed writes at `each`.
-    pub(crate) fn resolve_level(&self, request: &mut Request) {
-        request.level = request.consistency();
-        if !matches!(request.level, Consistency::Local | Consistency::Each) {
-            return;
-        }
-        let is_linearizable = request.op.bucket().is_some_and(|it| self.is_linearizable(it));
-        if !self.has_sites() || self.has_primary() || is_linearizable {
-            request.set_consistency(Consistency::Quorum);
-        } else if request.op.is_write() && self.is_losing_replicas() {
-            request.set_consistency(Consistency::Each);
-        }
     }
 
     /// The refusal of a request at `local` through a site that stores nothing.

@@ -14,6 +14,7 @@ use crate::api::{Command, Consistency, Mode, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WRITE_TIMEOUT_MS;
+use crate::shard::{Demand, resolve_level};
 
 impl Call {
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
@@ -107,9 +108,8 @@ impl Many {
         let (mut read, replicas) = (read.clone(), layout.replica_set(PartitionId(0)).len());
         layout.has_level_5()
             && read.variation.is_none()
-            && layout.buckets.apply_policy(&mut read).is_ok()
-            && !matches!(read.level, Consistency::One | Consistency::Local)
-            && read.r.is_none_or(|it| usize::from(it) > replicas / 2)
+            && resolve(layout, &mut read)
+            && Demand::of_read(&read).needs_majority(replicas)
     }
 
     /// A transaction that reads one key needs no log. At `quorum` it still must not show a write
@@ -117,10 +117,15 @@ impl Many {
     fn make_strict(&mut self, layout: &Layout) {
         if self.is_block()
             && let [read] = self.requests.as_mut_slice()
-            && layout.buckets.apply_policy(read).is_ok()
+            && resolve(layout, read)
             && (read.level, read.r) == (Consistency::Quorum, None)
         {
             read.level = Consistency::Strict;
         }
     }
+}
+
+/// Gives a read the level that its shard would. Returns `false` if its bucket refuses it.
+fn resolve(layout: &Layout, read: &mut Request) -> bool {
+    layout.buckets.apply_policy(read).map(|()| resolve_level(layout, read)).is_ok()
 }

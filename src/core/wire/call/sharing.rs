@@ -11,6 +11,7 @@ use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
+use crate::shard::Demand;
 use crate::shard::is_spanning_script;
 use crate::wire::check;
 
@@ -223,7 +224,7 @@ pub(in crate::wire) fn versioned_reply(
 fn has_majority_level(request: &Request, key: &Key, layout: &Layout) -> bool {
     let policy = layout.buckets.policy_in_effect(key.bucket);
     let level = if request.by_policy { policy.consistency() } else { request.level };
-    matches!(level, Consistency::Sloppy | Consistency::Quorum)
+    Demand::at(level).is_simple_majority()
         && policy.numbers() == [None, None]
         && policy.view == Concurrent::Winner
         && layout.buckets.rule(key).is_none()

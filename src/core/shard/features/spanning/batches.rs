@@ -3,7 +3,7 @@
 //! It is one if its level asks for no majority of all replicas. So is the retry of a MULTI that
 //! was a batch before the upgrade to feature level 5, because no log knows that request id.
 
-use crate::api::{Consistency, Fault, Reply, Request, RequestId};
+use crate::api::{Fault, Reply, Request, RequestId};
 use crate::hash::Key;
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, Origin, Recollection, Seq};
@@ -13,9 +13,7 @@ use crate::time::Mono;
 /// Whether a write of this key must succeed where the consensus log would not.
 pub(crate) fn avoids_log(view: &ShardView, request: &Request, key: &Key) -> Result<bool, Fault> {
     let replicas = view.place(key)?.replica_set;
-    Ok(Demand::of_write(request).is_local()
-        || request.level == Consistency::One && request.w.is_none()
-        || Quorum::of_write(view, request, &replicas)?.size() < Quorum::majority(&replicas).size())
+    Ok(!Demand::of_write(request).needs_majority(replicas.len()))
 }
 
 /// Asks a majority of a key's replicas about a plain write, and replies how many have applied it.

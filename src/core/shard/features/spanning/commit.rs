@@ -16,7 +16,7 @@ use super::evaluation::{Plan, Share};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::Subject;
-use crate::api::{Consistency, Fault, Reply};
+use crate::api::{Fault, Reply};
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
 use crate::limits::PREPARE_MS_MAX;
@@ -25,6 +25,7 @@ use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
 use crate::shard::protocol::encode;
 use crate::shard::protocol::steps::{Action, Home, Part, Permit, Resolution, Step};
+use crate::shard::view::Demand;
 use crate::time::Mono;
 
 /// A transaction with more work replies only when it is applied, or its client's next read could
@@ -305,8 +306,7 @@ fn has_plain_writes(cx: &Context<'_>, keys: &[Key]) -> bool {
 fn must_be_applied(cx: &Context<'_>, subject: &Subject, rounds: &Rounds) -> bool {
     let mut indexes = cx.view.layout().into_iter().flat_map(|it| it.extension.indexes.enabled());
     rounds.request.session.is_some()
-        || !matches!(rounds.request.level, Consistency::Quorum | Consistency::Sloppy)
-        || rounds.request.w.is_some()
+        || !Demand::of_write(&rounds.request).is_simple_majority()
         || indexes.any(|(bucket, _)| bucket == subject.first.bucket)
 }
 

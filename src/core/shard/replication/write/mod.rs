@@ -21,9 +21,7 @@ use bytes::Bytes;
 
 use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
-use crate::api::{
-    Consistency, ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written,
-};
+use crate::api::{ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{CausalContext, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -337,7 +335,7 @@ impl WriteOp {
             let (holders, deadline) = (&cx.view.holders(self.partition), self.replicas.deadline());
             self.replicas.wait(cx, Patience::Relays { holders, deadline });
         }
-        let may_fall_back = self.consistency.level == Consistency::Sloppy
+        let may_fall_back = self.consistency.allows_hints()
             && cx.view.layout().is_some_and(|it| it.roles.len() > self.replicas.len() + 1);
         self.fallbacks = may_fall_back.then(|| Box::new(Fallbacks::new(cx, &self.replicas)));
         // Do not wait for unreachable replicas if a fallback node can take their place.

@@ -24,8 +24,8 @@
 use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Attempt, CHUNK_BUCKET, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op, Request,
-    RequestId, WriteContext,
+    Attempt, CHUNK_BUCKET, Cause, ConvergentWrite, Expiry, Fault, Op, Request, RequestId,
+    WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
@@ -109,7 +109,7 @@ impl Suspended for PreRead {
 /// Whether the pre-read of a write is best effort.
 pub(crate) fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
     let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
-    let may_fail = request.level == Consistency::Sloppy
+    let may_fail = Demand::of_write(request).allows_hints()
         && !edit.is_some_and(|it| it.steps().iter().any(Edit::is_removal));
     !makes_others_wait(request) && (may_fail || !is_convergent)
 }
@@ -234,7 +234,7 @@ pub(crate) fn needs_majority(
     request: &Request,
     replica_set: &[NodeId],
 ) -> Result<bool, Fault> {
-    let is_sloppy = request.level == Consistency::Sloppy && view.has_fallbacks(replica_set);
+    let is_sloppy = Demand::of_write(request).allows_hints() && view.has_fallbacks(replica_set);
     Ok(!is_sloppy && Quorum::of_write(view, request, replica_set)?.is_majority())
 }
 
