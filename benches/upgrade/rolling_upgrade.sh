@@ -26,7 +26,7 @@ if [ $# = 0 ]; then
     done
     exit
 fi
-release=$1 mode=${2:-masterless} new_level=5
+release=$1 mode=${2:-masterless} new_level=6
 case $release in
 e919b45) old_level=1 ;;
 ba1197c) old_level=2 ;;

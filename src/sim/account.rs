@@ -175,7 +175,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("K1", extras.racers > 0),
         (
             "SP1 SP2",
-            extras.spanning > 0 && options.old_level().is_none() || books.checked.contains("SP1"),
+            extras.spanning > 0 && options.begins_with_level(5) || books.checked.contains("SP1"),
         ),
         ("SP3", books.checked.contains("SP3")),
         ("SP4", truth.ordered.has_seen_intents),

@@ -96,7 +96,7 @@ fn a_cluster_of_the_first_release_changes_only_after_its_upgrade() {
     let plan = succeed(&nodes[0], "cluster upgrade --without n2 --yes");
     assert!(plan.contains("peerage cluster add n4"), "{plan}");
     nodes[1].start();
-    assert_eq!(settle(&nodes[0], 3)["feature_level"], 5);
+    assert_eq!(settle(&nodes[0], 3)["feature_level"], 6);
     succeed(&nodes[0], "cluster add n4 --yes");
     settle(&nodes[0], 4);
     assert!(nodes.iter().chain([&fourth]).all(|node| log_format(node) == 5));

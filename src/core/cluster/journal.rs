@@ -21,6 +21,7 @@ use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
+use crate::cluster::{LEVEL_5, LEVEL_6};
 use crate::ordering::OrderBy;
 use crate::seq::Seq;
 
@@ -32,6 +33,8 @@ pub(crate) const FORMAT: u8 = 2;
 /// The format of a record that holds a level-5 layout. The encoding is the same, but an earlier
 /// release then refuses the record as newer, where it would call the unknown level damage.
 const FORMAT_OF_LEVEL_5: u8 = 3;
+/// The same for a level-6 layout.
+const FORMAT_OF_LEVEL_6: u8 = 4;
 const SLOT_EPOCH: u8 = 0;
 const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
@@ -148,7 +151,11 @@ impl Journal {
                 self.write(SLOT_LOG_FORMAT_5, &(), out);
             }
         }
-        if layout.has_level_5() { FORMAT_OF_LEVEL_5 } else { FORMAT }
+        match layout.feature_level {
+            ..LEVEL_5 => FORMAT,
+            LEVEL_5 => FORMAT_OF_LEVEL_5,
+            LEVEL_6.. => FORMAT_OF_LEVEL_6,
+        }
     }
 
     fn write<T: Serialize>(&mut self, slot: u8, state: &T, out: &mut Output) -> Seq {
@@ -198,7 +205,7 @@ impl Recovered {
 
 fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
     match body {
-        [FORMAT | FORMAT_OF_LEVEL_5, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
+        [FORMAT | FORMAT_OF_LEVEL_5 | FORMAT_OF_LEVEL_6, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
             Refusal::new(
                 "control_record_damaged",
                 format!(

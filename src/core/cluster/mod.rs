@@ -29,7 +29,7 @@ pub use crate::legacy::zone::{qualified_zone, split_zone};
 pub use bootstrap::intent::Intent;
 pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4, SLOT_LOG_FORMAT_5};
 pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
-pub(crate) use layout::extension::{LEVEL_3, LEVEL_4, LEVEL_5};
+pub(crate) use layout::extension::{LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};
 pub use layout::placement::next as place;
 pub(crate) use layout::sites::SiteId;
 pub use layout::sites::{SITE_DEFAULT, check_site_name};

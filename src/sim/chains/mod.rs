@@ -88,7 +88,8 @@ impl ChainWriters {
         let seen = context.map_or(&[][..], |it| &it.seen);
         let is_chained = context.is_some_and(|it| it.written_us.is_some());
         let number = self.history.begin_write(seen, is_chained, deletes);
-        let token = context.map(|it| it.token.as_str()).or(io.env.options.old_level().map(|_| ""));
+        let empty = (!io.env.options.begins_with_level(5)).then_some("");
+        let token = context.map(|it| it.token.as_str()).or(empty);
         let option = token.map(|token| format!(" CONTEXT {token}")).unwrap_or_default();
         let command =
             if deletes { format!("KV.DEL {KEY}") } else { format!("KV.PUT {KEY} {number}") };
@@ -188,7 +189,7 @@ impl ClientFamily for ChainWriters {
 /// Creates the bucket, if the scenario has such clients.
 pub(super) fn create_bucket(world: &mut World) {
     let Some(client) = world.clients.chain_writers.connections().next() else { return };
-    let policy = format!(r#""allow_mult":{}"#, world.env.options.old_level().is_none());
+    let policy = format!(r#""allow_mult":{}"#, world.env.options.begins_with_level(5));
     create_bucket_with(world, client, (BUCKET, &policy));
 }
 

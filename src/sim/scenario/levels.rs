@@ -15,7 +15,7 @@ use super::options::Options;
 const LEVEL_STREAM: u64 = 0x006c_6576_656c_7321;
 const UPGRADE_STREAM: u64 = 0x7570_6772_6164_6521;
 /// The old levels of seeds. Many seeds that draw level 1 need a higher one.
-const OLD_LEVELS: [u8; 6] = [1, 1, 2, 3, 4, 4];
+const OLD_LEVELS: [u8; 6] = [1, 1, 2, 3, 4, 5];
 
 #[easy_ext::ext(OptionsLevelExt)]
 pub impl Options {
@@ -51,6 +51,11 @@ impl Options {
     /// The level at which the cluster begins, unless that is the newest.
     pub(crate) fn old_level(&self) -> Option<u32> {
         Some(self.log.extras.old_level.into()).filter(|level| (1..LEVEL_MAX).contains(level))
+    }
+
+    /// Whether the cluster has this level from the start.
+    pub(crate) fn begins_with_level(&self, level: u32) -> bool {
+        self.old_level().is_none_or(|first| first >= level)
     }
 
     /// The level that the run needs and does not begin with, and the setting that needs it.

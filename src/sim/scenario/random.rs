@@ -176,7 +176,7 @@ impl Options {
     fn draw_spanning(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SPANNING_STREAM);
         let upgrades = self.log.extras.upgrade_every_us > 0;
-        let has_level = self.old_level().is_none_or(|level| level > 1 && upgrades);
+        let has_level = self.begins_with_level(if upgrades { 2 } else { 5 });
         if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
             self.log.extras.spanning = 3;
         }

@@ -89,7 +89,7 @@ fn upgrade_under_load(nodes: &mut [Node]) {
     for index in 0..nodes.len() {
         let node = &mut nodes[index];
         increment(node);
-        wait_for("level 5", || (node.status()["feature_level"] == 5).then_some(()));
+        wait_for("level 6", || (node.status()["feature_level"] == 6).then_some(()));
         assert!(node.stop().success());
         node.start();
         node.wait_ready();

@@ -111,7 +111,7 @@ fn directories_of_two_sites_open_whole_with_their_search_indexes() {
     assert_verified(&nodes[0]);
     succeed(&nodes[0], "cluster upgrade --yes");
     for node in &nodes {
-        wait_for("level 5", || (node.status()["feature_level"] == 5).then_some(()));
+        wait_for("level 6", || (node.status()["feature_level"] == 6).then_some(()));
         assert_all_levels(node);
         assert_first_results(node);
     }

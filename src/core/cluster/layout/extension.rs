@@ -29,8 +29,10 @@ pub(crate) const LEVEL_3: u32 = 3;
 pub(crate) const LEVEL_4: u32 = 4;
 /// The feature level that changes how replicas merge, compare and remove versions.
 pub(crate) const LEVEL_5: u32 = 5;
+/// The feature level at which a bucket may have the consistency level `available`.
+pub(crate) const LEVEL_6: u32 = 6;
 /// The newest level that this version reads. New clusters start at it.
-pub const LEVEL_MAX: u32 = LEVEL_5;
+pub const LEVEL_MAX: u32 = LEVEL_6;
 
 /// The fields of a layout that exist from feature level 2 on. A level-1 layout has the default.
 ///

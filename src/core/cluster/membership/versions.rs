@@ -11,7 +11,7 @@ use super::links::Links;
 use crate::causality::NodeId;
 use crate::cluster::message::CODE_UPGRADE_NEEDED;
 use crate::cluster::{
-    Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_MAX, Refusal,
+    Context, Hello, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_MAX, Refusal,
 };
 
 /// The highest feature level of a node whose newest peer protocol has this version.
@@ -21,7 +21,8 @@ fn level_of_protocol(protocol: u8) -> u32 {
         2 => LEVEL_2,
         3 => LEVEL_3,
         4 => LEVEL_4,
-        5.. => LEVEL_5,
+        5 => LEVEL_5,
+        6.. => LEVEL_6,
     }
 }
 

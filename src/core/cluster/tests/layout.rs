@@ -111,8 +111,8 @@ fn refusal(slot: u8, body: Vec<u8>) -> String {
 
 /// The releases call an unknown format newer, but an unknown level in their own format damage.
 #[test]
-fn only_records_with_a_level_5_layout_leave_the_released_format() {
-    for level in 1..=5 {
+fn records_with_a_layout_have_a_format_that_older_releases_do_not_know() {
+    for (level, format) in [(1, 2), (2, 2), (3, 2), (4, 2), (5, 3), (6, 4)] {
         let (mut journal, mut out) = (journal::Journal::default(), Output::default());
         let layout = layout(3, 16).at_level(level);
         journal.store_layout(&layout, &mut out);
@@ -121,8 +121,8 @@ fn only_records_with_a_level_5_layout_leave_the_released_format() {
         journal.store_acceptor(&vote, &mut out);
         let slots: BTreeMap<_, _> =
             out.records.into_iter().map(|(_, it)| (it.slot, it.body)).collect();
-        let newer = slots.values().filter(|body| body[0] != journal::FORMAT).count();
-        assert_eq!(newer, if level == 5 { 2 } else { 0 });
+        let newer = slots.values().map(|body| body[0]).filter(|&it| it != journal::FORMAT);
+        assert_eq!(newer.collect::<Vec<_>>(), vec![format; if level >= 5 { 2 } else { 0 }]);
         let read = journal::Recovered::read(&slots).unwrap();
         assert_eq!((read.acceptor, &*read.chain[0]), (Some(vote), &layout));
     }
@@ -130,7 +130,7 @@ fn only_records_with_a_level_5_layout_leave_the_released_format() {
 
 #[test]
 fn unreadable_records_are_refused_with_a_reason() {
-    let [other, ours] = [journal::FORMAT + 2, journal::FORMAT];
+    let [other, ours] = [journal::FORMAT + 3, journal::FORMAT];
     assert!(refusal(0, vec![other, 1]).starts_with("newer_format"));
     assert!(refusal(9, vec![ours, 1]).starts_with("newer_format"));
     assert!(refusal(16, vec![ours, 1, 2, 3]).starts_with("control_record_damaged"));

@@ -3,7 +3,7 @@
 //! Later versions only add frame kinds, message variants and header fields, so a frame that an
 //! earlier version knows differs in nothing but its version byte and checksum. Nodes encode in the
 //! newest version, and an older link rewrites what it sends. Such links exist only during a rolling
-//! upgrade. What versions 3 to 5 add is sent only at the feature level of that number, where no
+//! upgrade. What versions 3 to 6 add is sent only at the feature level of that number, where no
 //! older link is open.
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -13,7 +13,7 @@ use crate::cluster::{Hello, Refusal};
 /// The oldest version of the peer protocol that this node speaks.
 pub const PROTOCOL_MIN: u8 = 1;
 /// The newest version of the peer protocol that this node speaks.
-pub const PROTOCOL_MAX: u8 = 5;
+pub const PROTOCOL_MAX: u8 = 6;
 
 /// Longest text of a refusal, in bytes.
 pub(super) const REFUSAL_BYTES_MAX: usize = 4 * 1024;
