@@ -90,6 +90,8 @@ pub(crate) enum Level {
     Local,
     /// A majority of the replicas in every site
     Each,
+    /// Like sloppy, but without a majority it uses the replicas that can be reached
+    Available,
 }
 
 /// A blocking client.
@@ -99,6 +101,9 @@ pub(crate) struct Client {
     library: client::Client,
     /// File that persists the session token.
     session_file: Option<PathBuf>,
+    /// Whether a reply that comes from no majority is a failure, and not just worth a warning.
+    pub(crate) needs_majority: bool,
+    has_warned: bool,
 }
 
 /// Parses HOST:PORT, or HOST with the default port.
@@ -198,7 +203,9 @@ impl WriteLevel {
     pub(crate) fn to_read_first(&self, otherwise: Level) -> ReadLevel {
         let level = match self.level {
             Some(Level::Local) => Level::Local,
-            Some(Level::One | Level::Sloppy | Level::Quorum | Level::Strict) => Level::Quorum,
+            Some(Level::One | Level::Available | Level::Sloppy | Level::Quorum | Level::Strict) => {
+                Level::Quorum
+            }
             Some(Level::Each | Level::All) | None => otherwise,
         };
         ReadLevel { level: Some(level), r: None }
@@ -231,6 +238,7 @@ impl Level {
             Self::All => api::Consistency::All,
             Self::Local => api::Consistency::Local,
             Self::Each => api::Consistency::Each,
+            Self::Available => api::Consistency::Available,
         }
     }
 }
@@ -243,7 +251,13 @@ impl Client {
             Some(ms) => client.with_timeout(Duration::from_millis(u64::from(ms))),
             None => client,
         };
-        Ok(Self { runtime: serve::runtime()?, library: client, session_file: None })
+        Ok(Self {
+            runtime: serve::runtime()?,
+            library: client,
+            session_file: None,
+            needs_majority: false,
+            has_warned: false,
+        })
     }
 
     /// A client of the node in which it runs.
@@ -260,7 +274,7 @@ impl Client {
     /// node count). Its session is saved only through [`Client::join`].
     pub(crate) fn fork(&self, place: usize) -> Result<Self, Failure> {
         let library = self.library.clone().starting_at(place);
-        Ok(Self { runtime: serve::runtime()?, library, session_file: None })
+        Ok(Self { runtime: serve::runtime()?, library, session_file: None, ..*self })
     }
 
     /// The session token, if the client uses a session.
@@ -278,8 +292,11 @@ impl Client {
     /// [`Answer::is_not_found`].
     pub(crate) fn call(&mut self, call: &Call) -> Result<Answer, Failure> {
         let answer = self.runtime.block_on(self.library.call(call));
-        if answer.is_ok() {
+        if let Ok(answer) = &answer {
             self.keep_session()?;
+            if answer.is_degraded() {
+                self.on_degraded()?;
+            }
         }
         answer.map_err(|error| match (&error, call.id()) {
             (Error::Unknown(unknown), Some(id)) => Failure::Unknown(format!(
@@ -288,6 +305,19 @@ impl Client {
             )),
             (Error::Unknown(_) | Error::Refused(_), _) => failure(&error, call.kind()),
         })
+    }
+
+    fn on_degraded(&mut self) -> Result<(), Failure> {
+        if self.needs_majority {
+            return Err(Failure::Failed(String::from(
+                "no majority of the replicas answered, so acknowledged writes may be missing. \
+                 Wait for them, or take what can be reached with --level available.",
+            )));
+        }
+        if !std::mem::replace(&mut self.has_warned, true) {
+            eprintln!("warning: served without a majority of the replicas");
+        }
+        Ok(())
     }
 
     /// Sends a read. The inner error says that no node answered, which may change; the outer one

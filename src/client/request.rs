@@ -149,7 +149,7 @@ impl<'a, T> Request<'a, T> {
         self
     }
 
-    /// Like [`Self::level`], and also takes [`Consistency::Local`] and [`Consistency::Each`].
+    /// Like [`Self::level`], and also takes `local`, `each` and `available`.
     pub fn consistency(self, level: Consistency) -> Self {
         self.with(|call| call.consistency(level))
     }
@@ -278,6 +278,11 @@ impl Answer {
         list.iter()
             .map(|raw| if is_null(raw) { Ok(None) } else { self.decoded(raw).map(Some) })
             .collect()
+    }
+
+    /// Whether a request at [`Consistency::Available`] was served without a majority.
+    pub fn is_degraded(&self) -> bool {
+        self.claim("degraded")
     }
 
     /// Number of nodes on which a write was durable when it was acknowledged.

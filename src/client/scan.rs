@@ -82,7 +82,7 @@ impl<'a> Scan<'a> {
         self.consistency(level.into())
     }
 
-    /// Like [`Scan::level`], and also takes [`Consistency::Local`] and [`Consistency::Each`].
+    /// Like [`Scan::level`], and also takes `local`, `each` and `available`.
     pub fn consistency(mut self, level: Consistency) -> Self {
         self.level = Some(level);
         self

@@ -97,6 +97,8 @@ pub const NAMES: &[&str] = &[
     "a full disk refused a replicated write",
     "a hint was sent for a replica that did not acknowledge a write",
     "a sloppy write was acknowledged with the help of hints",
+    "a refused request at available was tried again with one replica",
+    "a request at available succeeded without a majority",
     // Hints.
     "a hint was merged with an earlier one of its key",
     "a hint was refused because there were too many",

@@ -257,6 +257,8 @@ bugs! {
     LogContinuesAfterLoss = "log-continues-after-loss",
     /// A site that is being removed still acknowledges writes at `local` by itself. Q1.
     LeavingSiteWritesAlone = "leaving-site-writes-alone",
+    /// A request at `available` fails without a majority, like one at `sloppy`. V6.
+    AvailableNeedsMajority = "available-needs-majority",
     /// A restored node ends its rollback check when only other sites have answered. Q1.
     RollbackCheckedByOtherSite = "rollback-checked-by-other-site",
     /// The leader of a log keeps the lead although its disk is full or stalled. V2.

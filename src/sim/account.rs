@@ -192,6 +192,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("OL1 OL2", books.checked.contains("OL1")),
         ("V2", extras.probers > 0),
         ("V3", !truth.sites.is_empty() && !extras.is_rehearsal),
+        ("V6", extras.final_split && is_causal),
         ("V4", books.checked.contains("V4")),
         ("V5", extras.probers > 0 && extras.sickness_every_us > 0 && truth.sites.is_empty()),
     ] {

@@ -18,7 +18,8 @@ use super::clients::{Clients, SCENARIO, scans};
 use super::faults::Planner;
 use super::oracle::cluster::sites;
 use super::oracle::{
-    GroundTruth, Violation, clock_size, contents, converged, intents, liveness, pages, quorums,
+    GroundTruth, Violation, both_sides, clock_size, contents, converged, intents, liveness, pages,
+    quorums,
 };
 use super::scenario::{Action, Answered, Expectation, Scenario, Step};
 use super::trace::Trace;
@@ -252,6 +253,7 @@ fn check_final_state(world: &mut World) {
         faults::finish_ring_changes(world);
         world.wait(|world| world.hosts.is_one_cluster(&all));
     }
+    both_sides::check_split(world);
     sites::check_cut_off_sites(world);
     await_batches_and_hints(world);
     converged::await_rebuilds(world);

@@ -433,12 +433,14 @@ impl Search<'_> {
                 clients.len() - 1
             });
         }
-        let was_local = |name: &String| {
-            let before = self.best.clients.iter().position(|other| other == name);
-            before.is_some_and(|it| self.best.options.log.extras.local_clients.contains(it))
-        };
-        candidate.options.log.extras.local_clients =
-            (0..clients.len()).filter(|&client| was_local(&clients[client])).collect();
+        let extras = &mut candidate.options.log.extras;
+        for set in [&mut extras.local_clients, &mut extras.available_clients] {
+            let was_in_set = |client: &usize| {
+                let before = self.best.clients.iter().position(|name| *name == clients[*client]);
+                before.is_some_and(|it| set.contains(it))
+            };
+            *set = (0..clients.len()).filter(was_in_set).collect();
+        }
         candidate.clients = clients;
         self.attempt_other(candidate);
         let mut candidate = self.best.clone();

@@ -128,7 +128,7 @@ for attempt, code in [
     else:
         raise AssertionError("not refused: " + code)
 assert other.get("refused") is None
-for level in ["one", "sloppy", "quorum", "strict", "all", "local", "each"]:
+for level in ["one", "sloppy", "quorum", "strict", "all", "local", "each", "available"]:
     assert one.using(level=level).set("level", level)
     # A read at `one` may come before the write has reached that replica.
     if level == "one":

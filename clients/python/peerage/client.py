@@ -93,8 +93,8 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     :param timeout: seconds after which a call is over, all tries included.
     :param addresses: (host, port) or "HOST:PORT" of several nodes, instead of host and port.
     :param bucket: of all keys; it must exist. The one called ``default`` else.
-    :param level: ``one``, ``sloppy``, ``quorum``, ``strict``, ``all``, ``local`` or ``each``; that
-        of the bucket else.
+    :param level: ``one``, ``sloppy``, ``quorum``, ``strict``, ``all``, ``local``, ``each`` or
+        ``available``; that of the bucket else.
     :param patience: seconds after which a node that does not answer is passed over.
     :param session: True = no read shows less than what this client has written or was shown before,
         whichever node answers and at whatever level; a token = the same, going on from what another
@@ -277,6 +277,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
             context=reply.take("context", str),
             vclock=reply.take("vclock", dict),
             types=sibling_types(reply, len(values)),
+            degraded=reply.fields.get("degraded") is True,
         )
 
     def put(
@@ -310,6 +311,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
             acks=sum(reply.take("acks", dict).values()),
             seq=reply.take("seq", int),
             debug_ignored=reply.fields.get("debug") == "ignored",
+            degraded=reply.fields.get("degraded") is True,
         )
 
     def update(self, key: Data, change: Callable[[Tuple[T, ...]], Data]) -> Written:

@@ -24,6 +24,8 @@ class Siblings(Generic[T]):
     vclock: Dict[str, int]
     #: The Redis type of each value, such as ``string`` or ``hash``.
     types: Tuple[str, ...] = field(default=(), compare=False)
+    #: Whether a read at the level ``available`` was served without a majority.
+    degraded: bool = field(default=False, compare=False)
 
     @property
     def value(self) -> Optional[T]:
@@ -50,6 +52,8 @@ class Written:
     seq: int
     #: Whether ``debug=True`` was sent to a node that was not started to inject faults.
     debug_ignored: bool
+    #: Whether a write at the level ``available`` was served without a majority.
+    degraded: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)

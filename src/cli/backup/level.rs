@@ -41,6 +41,8 @@ pub(crate) fn to_copy(
     let Status { sites } =
         serde_json::from_str(&status).map_err(|error| Failure::unreadable(error.to_string()))?;
     if sites.len() < 2 {
+        // The level of a bucket may be `available`, and a copy must not be incomplete by default.
+        client.needs_majority = *flags == ReadLevel::default();
         return Ok(flags.clone());
     }
     // Say so at once, instead of retrying for a minute.

@@ -53,10 +53,25 @@ pub enum Consistency {
     Local,
     /// A majority of the replicas in every site. Without sites, the same as `quorum`.
     Each,
+    /// Like `sloppy` while a majority of the replicas can serve the request. Otherwise reads, plain
+    /// writes and deletes use the replicas that can be reached, at least one.
+    Available,
 }
 
 impl Consistency {
     /// Every level.
+    pub const VARIANTS: &[Self] = &[
+        Self::One,
+        Self::Sloppy,
+        Self::Quorum,
+        Self::Strict,
+        Self::All,
+        Self::Local,
+        Self::Each,
+        Self::Available,
+    ];
+
+    /// Every level but `available`, because its length cannot change. See [`Self::VARIANTS`].
     pub const ALL: [Self; 7] =
         [Self::One, Self::Sloppy, Self::Quorum, Self::Strict, Self::All, Self::Local, Self::Each];
 
@@ -65,6 +80,7 @@ impl Consistency {
         match self {
             Self::Local => "local",
             Self::Each => "each",
+            Self::Available => "available",
             Self::One | Self::Sloppy | Self::Quorum | Self::Strict | Self::All => {
                 self.level().name()
             }
@@ -73,19 +89,20 @@ impl Consistency {
 
     /// Parses a level name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(name))
+        Self::VARIANTS.iter().copied().find(|level| level.name().eq_ignore_ascii_case(name))
     }
 
-    /// The level beside a number of replicas, if one is given. A number is not counted by site.
+    /// The level beside a number of replicas, if one is given. A number is exact, and counts the
+    /// replicas of all sites.
     pub(crate) fn with_number(self, number: Option<u8>) -> Self {
         if number.is_some() { self.level().into() } else { self }
     }
 
-    /// What the level means in a cluster without sites.
+    /// What the level means in a healthy cluster without sites.
     pub fn level(self) -> Level {
         match self {
             Self::One => Level::One,
-            Self::Sloppy => Level::Sloppy,
+            Self::Sloppy | Self::Available => Level::Sloppy,
             Self::Quorum | Self::Local | Self::Each => Level::Quorum,
             Self::Strict => Level::Strict,
             Self::All => Level::All,

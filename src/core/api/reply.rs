@@ -62,6 +62,9 @@ pub enum Reply {
     },
     /// A batch of the change feed.
     Changes(Box<ChangeBatch>),
+    /// The success of a request at `available` that did without a majority. It goes only from the
+    /// coordinator to its client's connection.
+    Degraded(Box<Self>),
 }
 
 impl Reply {
@@ -71,6 +74,12 @@ impl Reply {
             None => Self::Written(written),
             Some(result) => Self::Evaluated { result, written: Some(written) },
         }
+    }
+
+    /// The reply itself, whether or not it is marked as degraded.
+    #[inline]
+    pub fn unmarked(&self) -> &Self {
+        if let Self::Degraded(reply) = self { reply } else { self }
     }
 
     /// The write that it acknowledges, unless that is a batch.

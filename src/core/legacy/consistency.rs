@@ -1,8 +1,9 @@
-//! The levels `local` and `each` in released types.
+//! The levels `local`, `each` and `available` in released types.
 //!
 //! [`Level`] is released and cannot gain variants. So `local` and `each` are stored and sent as
 //! [`Level::Quorum`] with a reserved value, above any replica count, in place of `r` and `w`. A
 //! real number in one of the two overrides the level for reads or for writes, as at other levels.
+//! `available` is [`Level::Sloppy`] with a reserved value.
 
 use super::Request;
 use crate::api::{BucketChange, Consistency, Level, Policy};
@@ -13,6 +14,9 @@ pub(crate) const EACH: u8 = u8::MAX - 1;
 /// The same in a [`BucketChange`] that also removes the number. A change is never stored or sent.
 const LOCAL_AND_ZERO: u8 = u8::MAX - 2;
 const EACH_AND_ZERO: u8 = u8::MAX - 3;
+/// Beside [`Level::Sloppy`], the values of `local` stand for `available`.
+const AVAILABLE: u8 = LOCAL;
+const AVAILABLE_AND_ZERO: u8 = LOCAL_AND_ZERO;
 
 /// The released `level`, `r` and `w` for a level and the numbers that override it.
 pub(crate) fn encode(level: Consistency, numbers: [Option<u8>; 2]) -> (Level, [Option<u8>; 2]) {
@@ -27,6 +31,7 @@ impl Consistency {
         match (level, number) {
             (Level::Quorum, Some(LOCAL)) => (Self::Local, None),
             (Level::Quorum, Some(EACH)) => (Self::Each, None),
+            (Level::Sloppy, Some(AVAILABLE)) => (Self::Available, None),
             _ => (level.into(), number),
         }
     }
@@ -41,6 +46,7 @@ impl Consistency {
         number.or(match self {
             Self::Local => Some(LOCAL),
             Self::Each => Some(EACH),
+            Self::Available => Some(AVAILABLE),
             Self::One | Self::Sloppy | Self::Quorum | Self::Strict | Self::All => None,
         })
     }
@@ -121,6 +127,7 @@ impl BucketChange {
         [self.r, self.w] = numbers.map(|number| match (consistency, number) {
             (Consistency::Local, Some(0)) => Some(LOCAL_AND_ZERO),
             (Consistency::Each, Some(0)) => Some(EACH_AND_ZERO),
+            (Consistency::Available, Some(0)) => Some(AVAILABLE_AND_ZERO),
             _ => consistency.encode(number),
         });
     }
@@ -129,6 +136,7 @@ impl BucketChange {
         [self.r, self.w].map(|number| match (self.level.unwrap_or_default(), number) {
             (Level::Quorum, Some(LOCAL_AND_ZERO)) => (Consistency::Local, Some(0)),
             (Level::Quorum, Some(EACH_AND_ZERO)) => (Consistency::Each, Some(0)),
+            (Level::Sloppy, Some(AVAILABLE_AND_ZERO)) => (Consistency::Available, Some(0)),
             (level, number) => Consistency::decode(level, number),
         })
     }
@@ -148,7 +156,7 @@ mod tests {
     fn a_request_keeps_its_level_and_its_numbers_apart() {
         let mut request = Request::new(Op::Get { key: Key::plain("key") });
         request.set_numbers([Some(1), None]);
-        for level in Consistency::ALL.into_iter().chain([Consistency::Quorum]) {
+        for level in Consistency::VARIANTS.iter().copied().chain([Consistency::Quorum]) {
             request.set_consistency(level);
             assert_eq!((request.consistency(), request.numbers()), (level, [Some(1), None]));
             assert_eq!(Consistency::from_name(level.name()), Some(level));
@@ -160,7 +168,7 @@ mod tests {
     /// A restore sets every part of a policy in one change.
     #[test]
     fn one_change_sets_a_level_and_removes_numbers() {
-        for level in Consistency::ALL {
+        for &level in Consistency::VARIANTS {
             for (given, kept) in [([0, 0], [None; 2]), ([1, 0], [Some(1), None])] {
                 let (mut buckets, name) = (Buckets::default(), String::from("db1"));
                 let mut change =

@@ -87,6 +87,7 @@ impl From<api::Reply> for Reply {
             api::Reply::Unchanged { existed, shown } => Self::Unchanged { existed, shown },
             api::Reply::Defined { epoch } => Self::Defined { epoch },
             api::Reply::Evaluated { result, written } => encode_result(&result, written),
+            api::Reply::Degraded(reply) => (*reply).into(),
             api::Reply::Changes(batch) => Self::Page(encode_batch(*batch)),
         }
     }

@@ -129,7 +129,8 @@ const ENTRY_CHARS_MAX: usize = 64;
 /// Parses a consistency level name.
 pub(super) fn level(name: &str) -> Result<Consistency, Fault> {
     Consistency::from_name(name).ok_or_else(|| {
-        let levels = Consistency::ALL.map(Consistency::name).join(", ");
+        let names: Vec<_> = Consistency::VARIANTS.iter().map(|level| level.name()).collect();
+        let levels = names.join(", ");
         let text = format!("unknown consistency level {name:?}; the levels are {levels}");
         Fault::BadRequest { text }
     })

@@ -358,7 +358,11 @@ impl Connection {
         let (consistency, excerpt) = (call.consistency, std::mem::take(&mut call.excerpt));
         let (asked, evaluation, slot) = (call.take_asked(), call.take_evaluation(), call.slot);
         let (timeline, mut audit) = (call.timeline, call.audit.take());
+        let is_degraded = call.is_degraded;
         let (mut replies, mut answer) = call.into_parts();
+        if is_degraded {
+            answer.mark_degraded();
+        }
         if let (Some(asked), Some(layout)) = (asked, &facts.view.layout) {
             let session = match &mut answer {
                 Answer::Json(answer) => answer.session.as_deref_mut(),

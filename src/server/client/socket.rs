@@ -169,7 +169,7 @@ impl Shell {
         let more = bytes.saturating_sub(client.expected_bytes());
         // Never refuse a write's reply: the write was applied, and the value it replaced is gone.
         let is_read = !matches!(
-            *reply,
+            reply.unmarked(),
             Reply::Written(_) | Reply::Unchanged { .. } | Reply::Evaluated { .. }
         );
         if is_read

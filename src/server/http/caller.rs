@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use axum::extract::{FromRequestParts, MatchedPath};
 use axum::http::header::AUTHORIZATION;
@@ -63,6 +63,17 @@ pub(super) struct Caller {
     pub(super) shared: Arc<Shared>,
     access: Access,
     remote: Option<SocketAddr>,
+    degraded: Degraded,
+}
+
+/// Whether a command of one HTTP request was served without a majority.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Degraded(Arc<AtomicBool>);
+
+impl Degraded {
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// The encoded answer to a command, and what its replies said besides.
@@ -113,7 +124,8 @@ impl FromRequestParts<Arc<App>> for Caller {
             }
         }
         let remote = parts.extensions.get::<Remote>().map(|it| it.addr);
-        Ok(Self { app: Arc::clone(app), shared, access, remote })
+        let degraded = parts.extensions.get().cloned().unwrap_or_default();
+        Ok(Self { app: Arc::clone(app), shared, access, remote, degraded })
     }
 }
 
@@ -215,7 +227,8 @@ impl Caller {
         let mut exchanged = Exchanged::default();
         while let Some((slot, request)) = call.next_request() {
             let reply = backend.submit(request).await?;
-            if let Reply::Read(read) = &*reply {
+            self.degraded.0.fetch_or(matches!(*reply, Reply::Degraded(_)), Ordering::Relaxed);
+            if let Reply::Read(read) = reply.unmarked() {
                 exchanged.context = wire::plain_context(read);
             } else if let Reply::Fault(fault) = &*reply {
                 exchanged.code = Some(fault.code());

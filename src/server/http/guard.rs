@@ -18,6 +18,7 @@ use axum::response::{IntoResponse, Response};
 use peerage_core::limits::PRESSURE_READ_BYTES;
 
 use super::App;
+use super::caller::Degraded;
 use super::connection::Remote;
 use super::problem::Problem;
 use crate::tls::TlsMode;
@@ -31,8 +32,14 @@ const HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-store"),
 ];
 
-pub(super) async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+pub(super) async fn guard(
+    State(app): State<Arc<App>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let is_read = request.method().is_safe();
+    let degraded = Degraded::default();
+    request.extensions_mut().insert(degraded.clone());
     let mut response = match check(&app, &request) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
@@ -45,6 +52,9 @@ pub(super) async fn guard(State(app): State<Arc<App>>, request: Request, next: N
             Ok(bytes) => Response::from_parts(head, Body::from(bytes)),
             Err(problem) => problem.into_response(),
         };
+    }
+    if degraded.is_set() {
+        response.headers_mut().insert("peerage-degraded", HeaderValue::from_static("true"));
     }
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));

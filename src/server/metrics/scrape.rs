@@ -260,6 +260,8 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     let help = "Intents of unfinished transactions across partitions that this node stores.";
     out.gauge("peerage_open_intents", help, sum(|it| it.open_intents.load(Ordering::Relaxed)));
 
+    let help = "Requests at the level available that were served without a majority.";
+    out.counter("peerage_degraded_requests_total", help, sum(|shard| shard.degraded.get()));
     let help = "Reads that found siblings.";
     out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));
     let help = "Writes that left siblings.";

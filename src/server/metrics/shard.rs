@@ -23,6 +23,7 @@ pub(crate) struct ShardMetrics {
     pub(super) hedges: AtomicU64,
     pub(super) expired: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
+    pub(super) degraded: Tally,
     pub(super) sibling_reads: Tally,
     pub(super) sibling_writes: Tally,
     pub(super) throttle_waiting: AtomicU64,
@@ -69,6 +70,9 @@ impl ShardMetrics {
         } else if let Reply::Fault(fault) = reply {
             let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
             *faults.entry(fault.code()).or_default() += 1;
+        } else if let Reply::Degraded(reply) = reply {
+            self.degraded.add(1);
+            self.on_reply(reply);
         }
     }
 

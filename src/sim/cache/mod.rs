@@ -65,7 +65,8 @@ impl Cachers {
     fn send(&mut self, io: &mut Io<'_>, index: usize, key: usize, is_write: bool) {
         let via = self.random.random_range(0..io.hosts.len());
         let (level, command) = if is_write {
-            let level = ["one", "sloppy", "quorum"][self.random.random_range(0..3)];
+            let level =
+                ["one", io.env.options.sloppy_level(), "quorum"][self.random.random_range(0..3)];
             (level, format!("SET {} {}", name(key), self.histories[key].begin_write()))
         } else {
             ("quorum", format!("GET {}", name(key)))

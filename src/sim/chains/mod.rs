@@ -159,7 +159,8 @@ impl ClientFamily for ChainWriters {
             if self.each[index].sent.is_some() {
                 continue;
             }
-            let level = ["one", "sloppy", "quorum"][self.random.random_range(0..3)];
+            let level =
+                ["one", io.env.options.sloppy_level(), "quorum"][self.random.random_range(0..3)];
             if self.random.random_ratio(1, 12) {
                 self.each[index].context = None;
             }

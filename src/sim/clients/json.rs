@@ -148,6 +148,8 @@ pub(crate) struct Answer {
     #[serde(default)]
     pub(crate) code: Option<String>,
     #[serde(default)]
+    degraded: bool,
+    #[serde(default)]
     acks: Option<Acks>,
     #[serde(default)]
     pub(crate) keys: Vec<String>,
@@ -410,7 +412,8 @@ impl Client {
         self.pace.end_attempt(answer.ok || answer.is_absent());
         pending.check_reply(io, client, &answer, bytes);
         self.session.on_answer(io, &pending.kind, &answer);
-        let Pending { began_us, reach, ring_epoch, .. } = pending;
+        let Pending { began_us, ring_epoch, .. } = pending;
+        let reach = pending.reach_of(&answer);
         if fate == Fate::Acknowledged {
             for &id in pending.kind.writes() {
                 io.truth.history.acknowledged_in_sites(id, reach);
@@ -598,6 +601,15 @@ fn on_final_read(io: &mut Io<'_>, key: &Key, answer: &Answer) {
 }
 
 impl Pending {
+    /// At `available`, a reply that is not marked as degraded promises what `sloppy` does. The
+    /// pages of a scan may differ in that.
+    fn reach_of(&self, answer: &Answer) -> Reach {
+        if self.kind.level() == Consistency::Available && !matches!(self.kind, Kind::Query(_)) {
+            return Reach::cluster_if(!answer.degraded);
+        }
+        self.reach
+    }
+
     fn note_in_journal(&self, env: &mut Env, client: usize, reply: Option<&[u8]>) {
         if self.kind.is_asked_for() {
             let now_us = env.elapsed_us();

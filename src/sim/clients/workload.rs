@@ -30,13 +30,24 @@ pub(crate) struct Workload<'a> {
     elapsed_us: u64,
     /// Whether `Sloppy` stands for `local`, and `Strict` for `each`.
     is_local: bool,
+    /// Whether `Strict` stands for `available`.
+    is_available: bool,
 }
 
 impl<'a> Workload<'a> {
     pub(super) fn new(env: &'a mut Env, client: usize, keys: &'a [Key], writes: u64) -> Self {
         let is_local = env.options.log.extras.local_clients.contains(client);
+        let is_available = env.options.log.extras.available_clients.contains(client);
         let elapsed_us = env.elapsed_us();
-        Self { rng: &mut env.rng.client, options: &env.options, keys, writes, elapsed_us, is_local }
+        Self {
+            rng: &mut env.rng.client,
+            options: &env.options,
+            keys,
+            writes,
+            elapsed_us,
+            is_local,
+            is_available,
+        }
     }
 
     /// An operation of a client that is connected to `node`, and the node to send it to. It
@@ -169,6 +180,7 @@ impl<'a> Workload<'a> {
     fn draw_level(&mut self) -> Level {
         match self.rng.random_range(0..10_u8) {
             0 => Level::One,
+            2..7 if self.is_available => Level::Strict,
             1..7 if self.is_local => Level::Sloppy,
             9 if self.is_local => Level::Strict,
             1..6 if self.options.sessions => Level::One,

@@ -98,7 +98,10 @@ impl Mergers {
         let first = if sent.attempt == 1 { " FIRST" } else { "" };
         let lines = [
             Some(format!("KV.BUCKET {BUCKET}")),
-            Some(format!("KV.CONSISTENCY LEVEL {}", call.scope.level())),
+            Some(format!(
+                "KV.CONSISTENCY LEVEL {}",
+                call.scope.level(io.env.options.sloppy_level())
+            )),
             sent.id.map(|id| format!("KV.ID {id}{first}")),
         ];
         let lines = lines.into_iter().flatten().chain(sent.subject.commands(

@@ -59,10 +59,10 @@ pub(super) struct History {
 }
 
 impl Scope {
-    pub(super) fn level(self) -> &'static str {
+    pub(super) fn level(self, sloppy: &'static str) -> &'static str {
         match self {
             Self::One => "one",
-            Self::Sloppy => "sloppy",
+            Self::Sloppy => sloppy,
             Self::Quorum => "quorum",
             Self::Local(_) => "local",
             Self::Final => "all",

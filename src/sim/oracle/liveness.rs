@@ -10,6 +10,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::GroundTruth;
+use super::both_sides::{self, IS_AVAILABLE};
 use super::cluster::sites::SITE_IS_LIVE;
 use crate::clients::{Answer, CLIENT_TIMEOUT_US, Client, Kind};
 use crate::scenario::{Answered, Context, Operation, Request};
@@ -74,6 +75,7 @@ pub(crate) fn check_liveness(world: &mut World) {
     if world.wait(|world| world.hosts.is_one_cluster(&core)) {
         let questions = questions(&world.truth, &world.hosts, &core);
         require_replies(world, &core, questions, (Consistency::Quorum, MAJORITY_IS_LIVE));
+        both_sides::check_side(world, &core);
     } else {
         let text = format!("{:?} cannot find each other: {}", named(&core), world.hosts.states());
         world.truth.violate(MAJORITY_IS_LIVE, text);
@@ -176,7 +178,7 @@ pub(crate) fn retry_if_delayed(
 ) -> bool {
     let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
     let is_slow = env.options.disk_us >= SLOW_DISK_US;
-    let is_of_checker = [MAJORITY_IS_LIVE, SITE_IS_LIVE].contains(&invariant);
+    let is_of_checker = [MAJORITY_IS_LIVE, SITE_IS_LIVE, IS_AVAILABLE].contains(&invariant);
     if !is_of_checker || !is_late || env.now_us >= truth.retries.until_us {
         return false;
     }
@@ -211,14 +213,25 @@ fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
 /// Whether the core contains a majority of a key's replica set, not counting replicas that have
 /// lost data.
 fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
-    let Some(layout) = hosts[core[0]].layout() else { return false };
+    let (intact, replicas) = intact_replicas(truth, hosts, core, key);
+    intact > replicas / 2
+}
+
+/// How many replicas of a key are in the core and have lost no data, and how many there are.
+pub(super) fn intact_replicas(
+    truth: &GroundTruth,
+    hosts: &Hosts,
+    core: &[Place],
+    key: &Key,
+) -> (usize, usize) {
+    let Some(layout) = hosts[core[0]].layout() else { return (0, 0) };
     let replica_set = layout.replica_set(truth.partition(key));
     let counts = |place: &&Place| {
         let host = &hosts[**place];
         let is_whole = !host.is_rebuilding() && !truth.budget.damaged.contains(*place);
         replica_set.contains(&host.node) && is_whole
     };
-    core.iter().filter(counts).count() > replica_set.len() / 2
+    (core.iter().filter(counts).count(), replica_set.len())
 }
 
 /// The names of nodes.

@@ -395,7 +395,7 @@ impl OrderedClient {
 }
 
 fn order(has_primary: bool, request: &Request, level: Consistency, orders_all: bool) -> Order {
-    let is_local = has_primary && level == Consistency::One;
+    let is_local = has_primary && matches!(level, Consistency::One | Consistency::Available);
     let is_ordered_read = if orders_all { !is_local } else { level == Consistency::Strict };
     match request {
         Request::Get { .. } if is_ordered_read => Order::Atomic,

@@ -78,6 +78,12 @@ pub struct Extras {
     pub(crate) local_clients: IndexSet,
     /// How many of the random clients, the first ones, do so too.
     pub(crate) random_local_clients: u8,
+    /// The clients whose operations use the level `available`.
+    pub(crate) available_clients: IndexSet,
+    /// How many of the random clients, the last ones, do so too.
+    pub(crate) random_available_clients: u8,
+    /// Whether the final checks split the cluster, and ask both sides at `available`.
+    pub(crate) final_split: bool,
     /// Mean time between cuts and outages of whole sites, in microseconds; 0 means never.
     pub(crate) site_cut_every_us: u64,
     /// The same for losses, removals and new replication factors of sites.

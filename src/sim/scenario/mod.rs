@@ -240,11 +240,12 @@ impl Scenario {
         let mut options = self.options.clone();
         options.list_local_clients(self.clients.len());
         // A file knows a local client only by its steps.
-        let local = steps.iter().filter_map(|step| match &step.action {
-            Action::Ask(it) if options.consistency(it) != it.level.into() => Some(it.client),
-            Action::Ask(_) | Action::Fault(_) => None,
+        let levels = steps.iter().filter_map(|step| match &step.action {
+            Action::Ask(it) => Some((it.client, options.consistency(it))),
+            Action::Fault(_) => None,
         });
-        options.log.extras.local_clients = local.collect();
+        let levels: Vec<_> = levels.collect();
+        options.assign_levels(&levels);
         let options = options.without_draws();
         Self { options, clients, steps, ..self.clone() }
     }

@@ -217,6 +217,7 @@ impl Options {
         extras.full_join = false;
         extras.ring_failure = false;
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);
+        extras.random_available_clients = 0;
         (extras.random_local_clients, extras.upgrade_every_us) = (0, 0);
         Self {
             clients: 0,

@@ -54,6 +54,8 @@ const OVERLOAD_STREAM: u64 = 0x6f76_6572_6c6f_6164;
 const SPANNING_STREAM: u64 = 0x7370_616e_6e69_6e67;
 /// The same for reloaded settings.
 const RELOAD_STREAM: u64 = 0x7265_6c6f_6164_2121;
+/// The same for the level `available`.
+const AVAILABLE_STREAM: u64 = 0x6176_6169_6c61_626c;
 /// A seed that draws at most this rate is meant to have a log that grows slowly.
 const SLOW_OPS_PER_S: u64 = 15;
 /// The sizes of the sites of a seed. The cost of a run grows with the square of its nodes.
@@ -119,6 +121,7 @@ pub impl Scenario {
         options.draw_overload();
         options.draw_spanning();
         options.draw_reloads();
+        options.draw_available();
         Self::of(format!("random seed {seed}"), options)
     }
 }
@@ -131,6 +134,15 @@ impl Options {
         (log.extras.probers, log.extras.sickness_every_us) = (2, 7_000_000);
         let segment_bytes = 16 * 1024;
         Self { nodes, shards, log, segment_bytes, ops_per_s: 30, ..Self::calm(self.seed) }
+    }
+
+    /// In a third of the masterless seeds, half of the random clients mostly use `available`.
+    fn draw_available(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ AVAILABLE_STREAM);
+        if rng.random_ratio(1, 3) && self.log.mode == Mode::Masterless {
+            let half = u8::try_from(self.clients.div_ceil(2)).unwrap_or(u8::MAX);
+            (self.log.extras.random_available_clients, self.log.extras.final_split) = (half, true);
+        }
     }
 
     /// One seed in eight keeps a steady pace, and so sends many requests to a cluster that is down.

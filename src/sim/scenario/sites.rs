@@ -1,7 +1,8 @@
 //! The sites of a simulated cluster, and the clients that use the levels `local` and `each`.
 //!
 //! The released [`Operation`] has a [`Level`], which can name neither. So some clients are *local
-//! clients*: for them `Sloppy` stands for `local`, and `Strict` for `each`.
+//! clients*: for them `Sloppy` stands for `local`, and `Strict` for `each`. Likewise, `Strict`
+//! stands for `available` for the *available clients*.
 
 use peerage_core::api::{Consistency, Level};
 
@@ -142,6 +143,9 @@ impl Options {
         };
         match level {
             Level::Sloppy if is_local => Consistency::Local,
+            Level::Strict if self.log.extras.available_clients.contains(*client) => {
+                Consistency::Available
+            }
             Level::Strict if is_local && !uses_log() => Consistency::Each,
             Level::One | Level::Sloppy | Level::Quorum | Level::Strict | Level::All => {
                 (*level).into()
@@ -149,12 +153,29 @@ impl Options {
         }
     }
 
-    /// Adds the random local clients, which follow the `scripted` ones, to the set of all.
+    /// Adds the random local and available clients, which follow the `scripted` ones, to the sets.
     pub(crate) fn list_local_clients(&mut self, scripted: usize) {
         let extras = &mut self.log.extras;
         for client in 0..self.clients.min(extras.random_local_clients.into()) {
             extras.local_clients.insert(scripted + client);
         }
+        for client in (0..self.clients).rev().take(extras.random_available_clients.into()) {
+            extras.available_clients.insert(scripted + client);
+        }
+    }
+
+    /// Derives the local and the available clients from the level that each operation is to have.
+    pub(crate) fn assign_levels(&mut self, levels: &[(usize, Consistency)]) {
+        let users = |wanted: &[Consistency]| {
+            levels.iter().filter(|(_, level)| wanted.contains(level)).map(|it| it.0).collect()
+        };
+        self.log.extras.local_clients = users(&[Consistency::Local, Consistency::Each]);
+        self.log.extras.available_clients = users(&[Consistency::Available]);
+    }
+
+    /// What Redis clients send for `sloppy`: `available`, in a run that checks that level.
+    pub(crate) fn sloppy_level(&self) -> &'static str {
+        if self.log.extras.final_split { "available" } else { "sloppy" }
     }
 
     /// The level of a step that names none.
@@ -167,7 +188,7 @@ impl Options {
 pub(crate) fn level_for(consistency: Consistency) -> Level {
     if consistency == Consistency::Local {
         Level::Sloppy
-    } else if consistency == Consistency::Each {
+    } else if matches!(consistency, Consistency::Each | Consistency::Available) {
         Level::Strict
     } else {
         consistency.level()

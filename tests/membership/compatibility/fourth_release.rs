@@ -85,6 +85,9 @@ fn upgrade_under_load(nodes: &mut [Node]) {
         writers.wait_acked(50, 2);
     };
     increment(&nodes[1]);
+    let available = json!({"cmd": "BUCKET_CREATE", "bucket": "new", "level": "available"});
+    let refusal = nodes[0].json().call(&available).to_string();
+    assert!(refusal.contains("needs feature level 6"), "{refusal}");
     succeed(&nodes[0], "cluster upgrade --yes");
     for index in 0..nodes.len() {
         let node = &mut nodes[index];

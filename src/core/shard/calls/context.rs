@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use rand::RngExt;
 use rand::rngs::Xoshiro256PlusPlus;
 
+use super::available::AvailableRequests;
 use super::health::NodeHealth;
 use super::held::HeldRequests;
 use super::latency::Latency;
@@ -83,6 +84,7 @@ shared_state! {
     submitted: VecDeque<LogRequest>,
     queues: WaitQueues,
     held: HeldRequests,
+    available: AvailableRequests,
     loader: Loader,
     loopback: Loopback,
     latency: Latency,
@@ -141,7 +143,10 @@ impl Context<'_> {
         // Boxed because it is moved many times on its way out.
         let reply = Box::new(reply);
         match origin {
-            Origin::Client(ticket) => self.out.replies.push((depends_on, ticket, reply)),
+            Origin::Client(ticket) if self.available.is_empty() => {
+                self.out.replies.push((depends_on, ticket, reply));
+            }
+            Origin::Client(ticket) => self.answer_or_retry(ticket, depends_on, reply),
             Origin::Peer { node, call } => {
                 self.send(depends_on, node, Message::ForwardReply { call, reply });
             }

@@ -397,6 +397,8 @@ impl Features {
             } else if let Some(message) = cx.loopback.pop() {
                 let me = cx.view.me().expect("a shard that sends to itself knows its node");
                 self.on_message(cx, me, message);
+            } else if let Some((ticket, request)) = cx.available.retries.pop_front() {
+                self.on_client(cx, ticket, request);
             } else {
                 break;
             }

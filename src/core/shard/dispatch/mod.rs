@@ -27,6 +27,7 @@ use crate::redis::notifications::EventFlags;
 use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::calls::Operations;
+use crate::shard::calls::available::AvailableRequests;
 use crate::shard::calls::context::{Shared, SpanningCounts, TurnBudget};
 use crate::shard::calls::health::NodeHealth;
 use crate::shard::calls::held::HeldRequests;
@@ -116,6 +117,7 @@ impl Shard {
             turn_budget: TurnBudget::default(),
             counters: Counters::default(),
             spanning: SpanningCounts::default(),
+            available: AvailableRequests::default(),
             non_replica_requests: 0,
         };
         let features = Features {

@@ -3,7 +3,9 @@
 use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
-use crate::api::{Changes, Command, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket};
+use crate::api::{
+    Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket,
+};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
@@ -57,6 +59,9 @@ impl Features {
             let error = |line| Evaluated::of(Value::Error(line)).into_reply();
             let reply = refusal.into_line().map_or_else(Reply::Fault, error);
             return cx.answer(Origin::Client(ticket), Seq(0), reply);
+        }
+        if request.level == Consistency::Available {
+            cx.begin_available(ticket, &mut request);
         }
         let has_id = request.request_id.is_some();
         let done = match self.consensus.plan(cx, &request) {

@@ -121,6 +121,10 @@ impl<'a> Forecast<'a> {
             let applied = self.layout.buckets.apply_policy(&mut request);
             applied.expect("the bucket exists, and allows an empty value");
             self.view.resolve_level(&mut request);
+            if request.level == Consistency::Available {
+                // Such a request fails only if its last attempt does.
+                request.level = Consistency::One;
+            }
             request
         })
     }

@@ -37,7 +37,7 @@ impl Case {
 
     fn needed(self) -> usize {
         match self.level {
-            Consistency::One => 1,
+            Consistency::One | Consistency::Available => 1,
             Consistency::Sloppy
             | Consistency::Quorum
             | Consistency::Strict
@@ -151,6 +151,33 @@ fn every_level_is_met_exactly_when_enough_replicas_can_be_reached() {
             assert_eq!(read.siblings.len(), 1, "{case:?}");
         }
     }
+}
+
+#[test]
+fn available_uses_a_majority_or_else_every_reachable_replica_and_says_which() {
+    let key = Key::plain("k");
+    for case in cases().filter(|case| case.known && case.level == Consistency::One) {
+        let (mut world, majority) = (case.world(&key, LEVEL_MAX), case.replica_set / 2 + 1);
+        for request in [get(&key), put(&key, "after", WriteContext::Known), delete(&key)] {
+            let request = Request { level: Consistency::Available, ..request };
+            let reply = world.call(case.coordinator, request);
+            assert_eq!(outcome(&reply), case.read(), "{case:?}: {reply:?}");
+            let is_degraded = (1..majority).contains(&case.up());
+            assert_eq!(matches!(reply, Reply::Degraded(_)), is_degraded, "{case:?}: {reply:?}");
+            if let Some(written) = reply.unmarked().written() {
+                assert!(usize::from(written.acks_home) >= case.up().min(majority), "{case:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_read_at_available_succeeds_before_the_failures_are_detected() {
+    let (key, level) = (Key::plain("k"), Consistency::Available);
+    let case = Case { replica_set: 3, down: 0b110, coordinator: 0, known: false, level };
+    let reply = case.world(&key, LEVEL_MAX).call(0, Request { level, ..get(&key) });
+    let Reply::Degraded(reply) = reply else { panic!("{reply:?}") };
+    assert!(matches!(*reply, Reply::Read(read) if read.siblings.len() == 1));
 }
 
 #[test]

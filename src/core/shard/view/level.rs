@@ -1,11 +1,12 @@
 //! What a consistency level means. Other code asks here instead of comparing levels.
 //!
 //! A request's level is first resolved against the layout. With its `r` or `w`, it then gives a
-//! [`Demand`], which `quorum.rs` applies to a replica set.
+//! [`Demand`], which `quorum.rs` applies to a replica set. `available` becomes `sloppy` or `one`
+//! before that (`calls/available.rs`).
 
 use super::ShardView;
 use crate::api::{Consistency, Mode, Request};
-use crate::cluster::{Layout, LayoutExt, LayoutSitesExt};
+use crate::cluster::{Layout, LayoutSitesExt};
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 
 /// How many replicas a request asks for, whatever the size of the replica set.

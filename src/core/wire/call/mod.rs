@@ -51,6 +51,8 @@ pub struct Call {
     /// Whether CLIENT UNBLOCK has asked for an error in place of a null.
     is_interrupted: bool,
     closes: bool,
+    /// Whether one of its requests at `available` did without a majority.
+    pub(super) is_degraded: bool,
     /// Whether its client gave an empty pattern, which matches only the empty key. To a shard that
     /// means all keys, so its pages are filtered here.
     has_empty_pattern: bool,
@@ -181,6 +183,7 @@ impl Call {
             repeated: None,
             is_interrupted: false,
             closes: false,
+            is_degraded: false,
             has_empty_pattern: false,
             explain: FollowUp::default(),
             waives_order: false,
@@ -409,6 +412,9 @@ impl Call {
     /// When that request was not handed out or is answered already.
     pub fn on_reply(&mut self, slot: u32, given: impl Into<Box<Reply>>) -> usize {
         let mut given = given.into();
+        if let Reply::Degraded(reply) = *given {
+            (given, self.is_degraded) = (reply, true);
+        }
         let mut filtered_bytes = 0;
         if self.has_empty_pattern || self.scope.is_some() {
             let before = reply_bytes(&given);
@@ -558,6 +564,16 @@ impl Work {
 }
 
 impl Answer {
+    /// Makes it say that no majority took part, if it has room for that.
+    #[cold]
+    pub(super) fn mark_degraded(&mut self) {
+        match self {
+            Self::Silence => {}
+            Self::Json(answer) => answer.is_degraded = true,
+            Self::Resp(answer) => answer.mark_degraded(),
+        }
+    }
+
     /// The values that it shows whatever their type is.
     fn shown(&self) -> Option<Shown<'_>> {
         match self {
@@ -688,6 +704,7 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         | Reply::Unchanged { .. }
         | Reply::Evaluated { .. }
         | Reply::Changes(_)
+        | Reply::Degraded(_)
         | Reply::BatchWritten { .. }
         | Reply::Count(_)
         | Reply::Explained(_)
@@ -812,6 +829,7 @@ impl Walk {
             | Reply::Unchanged { .. }
             | Reply::Evaluated { .. }
             | Reply::Changes(_)
+            | Reply::Degraded(_)
             | Reply::BatchWritten { .. }
             | Reply::Count(_)
             | Reply::Explained(_)
@@ -867,6 +885,8 @@ pub fn detach(reply: &mut Reply) {
         read.siblings.iter_mut().for_each(|entry| copy(&mut entry.payload));
     } else if let Reply::Evaluated { result, .. } = reply {
         result.value.for_each_bulk(copy);
+    } else if let Reply::Degraded(reply) = reply {
+        detach(reply);
     }
 }
 
@@ -878,6 +898,7 @@ pub fn reply_bytes(reply: &Reply) -> usize {
         }
         Reply::Read(read) => read_bytes(read),
         Reply::Page(page) => items_bytes(&page.items),
+        Reply::Degraded(reply) => reply_bytes(reply),
         Reply::Changes(batch) => items_bytes(&batch.items) + batch.cursor.len(),
         Reply::Evaluated { result, .. } => result.value.bytes(),
         Reply::Conflicts(conflicts) => conflicts

@@ -65,6 +65,7 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
         | Reply::Unchanged { .. }
         | Reply::Evaluated { written: None, .. }
         | Reply::Changes(_)
+        | Reply::Degraded(_)
         | Reply::Page(_)
         | Reply::Count(_)
         | Reply::Explained(_)

@@ -55,7 +55,10 @@ pub(in crate::wire) fn should_move(session: &Session, layout: &Layout) -> bool {
     session.level.is_none()
         && session.witnessed.is_none()
         && !layout.is_convergent(session.bucket)
-        && !matches!(policy.consistency(), Consistency::One | Consistency::Local)
+        && !matches!(
+            policy.consistency(),
+            Consistency::One | Consistency::Local | Consistency::Available
+        )
         && policy.numbers() == [None, None]
 }
 

@@ -49,6 +49,7 @@ pub(in crate::wire) struct Answer {
     body: Body,
     base64: bool,
     debug: bool,
+    pub(in crate::wire) is_degraded: bool,
     /// The size above which it shows only the size of a paged collection; 0 adds the head.
     pub(super) whole_bytes_max: usize,
     /// The session token, if the client uses a session.
@@ -131,7 +132,7 @@ pub(super) enum Body {
 
 impl Answer {
     pub(super) fn new(body: Body, base64: bool, debug: bool) -> Self {
-        Self { body, base64, debug, whole_bytes_max: usize::MAX, session: None }
+        Self { body, base64, debug, is_degraded: false, whole_bytes_max: usize::MAX, session: None }
     }
 
     /// Attaches the client's session token to the answer.
@@ -193,6 +194,11 @@ pub(in crate::wire) fn encode(
         Replies::Many(replies) => writer.values(answer.body, &replies, session, facts.now.mono),
         Replies::Walked(walked) => writer.walked(&answer.body, *walked),
         Replies::Evaluated(_) => unreachable!("newline-JSON has no transactions"),
+    }
+    if answer.is_degraded {
+        // Every answer is an object, so the field goes before the last brace.
+        out.truncate(out.len() - 1);
+        out.extend_from_slice(br#","degraded":true}"#);
     }
     out.extend_from_slice(b"\n");
 }
@@ -454,6 +460,7 @@ impl Writer<'_> {
                 | Reply::BatchWritten { .. }
                 | Reply::Page(_)
                 | Reply::Changes(_)
+                | Reply::Degraded(_)
                 | Reply::Evaluated { .. }
                 | Reply::Count(_)
                 | Reply::Explained(_)

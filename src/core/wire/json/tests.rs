@@ -216,7 +216,7 @@ fn options_of_the_wrong_kind_are_refused_by_name() {
         (
             r#""level":"most""#,
             "unknown consistency level \"most\"; the levels are one, sloppy, quorum, strict, all, \
-             local, each",
+             local, each, available",
         ),
         (r#""level":1"#, "level must be a string"),
         (r#""timeout_ms":0"#, "timeout_ms must be between 1 and 60000"),

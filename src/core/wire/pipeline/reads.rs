@@ -122,6 +122,7 @@ impl Pipeline {
     }
 
     fn end_group(&mut self, first: u64, Group { call, keys, members }: Group) {
+        let is_degraded = call.is_degraded;
         let (replies, _) = call.into_parts();
         let (replies, is_ordered) = (replies.as_slice(), self.peek(first).is_ordered);
         // Such a fault may be due to another call's keys.
@@ -135,6 +136,7 @@ impl Pipeline {
         };
         let (bytes_max, mut answered) = (self.held_bytes + RUN_BYTES_MAX, 0);
         for &number in &members {
+            self.entry(number).call.is_degraded |= is_degraded;
             if has_failed || self.held_bytes > bytes_max || !self.answer_member(number, &find) {
                 break;
             }

@@ -89,7 +89,9 @@ pub(super) enum Body {
     /// The number of keys that a multi-page scan found.
     Counted,
     Siblings(Box<Key>),
-    Written,
+    Written {
+        is_degraded: bool,
+    },
     /// The value that a write replaced, or whose expiry it changed.
     Previous,
     Explained,
@@ -134,6 +136,13 @@ pub(super) enum Body {
 }
 
 impl Answer {
+    /// Only the map of KV.PUT and KV.DEL has room for the mark.
+    pub(in crate::wire) fn mark_degraded(&mut self) {
+        if let Body::Written { is_degraded } = &mut self.body {
+            *is_degraded = true;
+        }
+    }
+
     /// Whether it shows only what Redis does, so that the evaluator can stand in for its request.
     pub(in crate::wire) fn is_standard(&self) -> bool {
         use Body::{Changed, Deleted, Done, Evaluated, Result, Value};
@@ -310,7 +319,9 @@ fn one(
             put_page(writer, page.next, keys.into_iter());
         }
         (Body::Siblings(_), Reply::Read(read)) => own::put_siblings(writer, read),
-        (Body::Written, Reply::Written(written)) => own::put_written(writer, written),
+        (Body::Written { is_degraded }, Reply::Written(written)) => {
+            own::put_written(writer, written, is_degraded);
+        }
         (
             Body::Previous,
             Reply::Written(Written { previous: shown, .. }) | Reply::Unchanged { shown, .. },

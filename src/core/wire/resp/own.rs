@@ -94,7 +94,7 @@ pub(super) fn put(
     session.note_written(&key);
     Ok((
         options.request(Op::Put { key, value, context, expiry: Expiry::Never }, session),
-        Body::Written,
+        Body::Written { is_degraded: false },
     ))
 }
 
@@ -107,7 +107,10 @@ pub(super) fn delete(
     let options = options(arguments, 2, &["context", "level", "w"])?;
     let context = options.context.clone().unwrap_or_default();
     session.note_written(&key);
-    Ok((options.request(Op::Delete { key, context }, session), Body::Written))
+    Ok((
+        options.request(Op::Delete { key, context }, session),
+        Body::Written { is_degraded: false },
+    ))
 }
 
 /// KV.EXPLAIN key.
@@ -211,13 +214,16 @@ pub(super) fn put_siblings(writer: &mut Writer<'_>, read: &Read) {
 }
 
 /// KV.PUT and KV.DEL: the context that covers the write, with acknowledgement and sibling counts.
-pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written) {
-    writer.map(4);
+pub(super) fn put_written(writer: &mut Writer<'_>, written: &Written, is_degraded: bool) {
+    writer.map(4 + usize::from(is_degraded));
     writer.bulk(b"context");
     put_token(writer, &written.context);
     put_number(writer, "existed", u64::from(written.existed));
     put_number(writer, "acks", u64::from(written.acks_home + written.acks_fallback));
     put_number(writer, "siblings", u64::from(written.siblings));
+    if is_degraded {
+        put_number(writer, "degraded", 1);
+    }
 }
 
 /// KV.EXPLAIN: a key's placement, and the versions that each replica holds.

@@ -133,6 +133,7 @@ fn promised((level, bucket): (Option<Consistency>, BucketId), layout: &Layout) -
         Some(w) => usize::from(w).min(replicas.len()),
         None if level == Consistency::Each => majorities.sum(),
         None if level == Consistency::Local => majorities.min().unwrap_or(0),
+        None if level == Consistency::Available => 1,
         None => level.level().required(replicas.len()),
     }
 }

@@ -13,6 +13,8 @@ pub(super) struct Parameters<T>(pub(super) T);
 
 /// The consistency level. The default is that of the bucket. `local` is a majority of the replicas
 /// in the node's site, and `each` a majority in every site; without sites both mean `quorum`.
+/// `available` is `sloppy`, but goes on without a majority; the response then has the header
+/// `Peerage-Degraded: true`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
@@ -23,6 +25,7 @@ pub(super) enum Level {
     All,
     Local,
     Each,
+    Available,
 }
 
 /// How keys and values are written in JSON and in URLs. A response is in base64 if the request was,

@@ -35,7 +35,8 @@ impl Reach {
             Consistency::Each => {
                 Self { cluster: true, sites: in_sites(&|site| site < sites.len()) }
             }
-            Consistency::One => Self::default(),
+            // Only the reply to a request at `available` says whether it had a majority.
+            Consistency::One | Consistency::Available => Self::default(),
             Consistency::Local
             | Consistency::Sloppy
             | Consistency::Quorum

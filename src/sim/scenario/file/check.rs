@@ -45,7 +45,7 @@ pub(super) fn answer_fits(
     }
 }
 
-/// Notes which clients use `local` or `each`, and checks that every step then gets its level.
+/// Notes which clients use `local`, `each` or `available`, and checks the level of each step.
 /// `levels` has the level that each step asks for, by its byte offset.
 pub(super) fn find_local_clients(
     parser: &Parser<'_>,
@@ -57,10 +57,13 @@ pub(super) fn find_local_clients(
         Action::Ask(operation) => Some((*at, operation, *levels.get(at)?)),
         Action::Fault(_) => None,
     });
-    let local = asked.clone().filter(|(_, operation, level)| *level != operation.level.into());
-    options.log.extras.local_clients = local.map(|(_, operation, _)| operation.client).collect();
-    for (at, _, level) in asked.filter(|(_, it, level)| options.consistency(it) != *level) {
-        let text = if matches!(level, Consistency::Local | Consistency::Each) {
+    options
+        .assign_levels(&asked.clone().map(|(_, it, level)| (it.client, level)).collect::<Vec<_>>());
+    for (at, operation, level) in asked.filter(|(_, it, level)| options.consistency(it) != *level) {
+        let text = if [level, options.consistency(operation)].contains(&Consistency::Available) {
+            "`available` is for the first 128 clients, and a client that uses it cannot use \
+             `strict` or `each` too; give this step to another client"
+        } else if matches!(level, Consistency::Local | Consistency::Each) {
             "`local` and `each` are for the first 128 clients, and `each` is not for a key \
              that a log orders"
         } else {

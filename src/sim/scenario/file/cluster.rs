@@ -49,7 +49,7 @@ impl Cluster {
         }
         let command = if is_built_in(name) { "BUCKET_SET" } else { "BUCKET_CREATE" };
         let mut change = json!({"cmd": command, "bucket": name});
-        let levels = Consistency::ALL.map(Consistency::name);
+        let levels: Vec<_> = Consistency::VARIANTS.iter().map(|level| level.name()).collect();
         for (field, words) in [
             ("level", &levels[..]),
             ("view", &["winner", "siblings"]),

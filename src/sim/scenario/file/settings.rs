@@ -156,6 +156,12 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "local_clients", (0, 64), |o| {
         Slot::Byte(&mut o.log.extras.random_local_clients)
     }),
+    // How many of the random clients mostly use `available`, and never `strict`.
+    setting("random", "available_clients", (0, 64), |o| {
+        Slot::Byte(&mut o.log.extras.random_available_clients)
+    }),
+    // Whether the final checks split the cluster, and ask both sides at `available` (V6).
+    setting("random", "final_split", ANY, |o| Slot::Flag(&mut o.log.extras.final_split)),
     // Further clients that send RESP pipelines on keys of their own, and compare each reply with a
     // sequential model.
     setting("random", "pipelines", (0, 100), |o| Slot::Byte(&mut o.pipelines)),

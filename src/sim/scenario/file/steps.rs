@@ -226,7 +226,7 @@ fn tables<'t>(
 }
 
 pub(super) fn level<'t>(parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Consistency> {
-    let names = Consistency::ALL.map(Consistency::name);
+    let names: Vec<_> = Consistency::VARIANTS.iter().map(|level| level.name()).collect();
     value.and_then(|value| parser.word(value, "level", &names)).and_then(Consistency::from_name)
 }
 

@@ -20,8 +20,10 @@ pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
     {
         return;
     }
-    if matches!(request.consistency(), Consistency::One | Consistency::Sloppy | Consistency::Local)
-    {
+    if matches!(
+        request.consistency(),
+        Consistency::One | Consistency::Sloppy | Consistency::Local | Consistency::Available
+    ) {
         request.set_consistency(Consistency::Quorum);
     }
     let minority = 1..=view.replicas(PartitionId(0)).len() / 2;

@@ -1,0 +1,171 @@
+//! The level `available`. Only a request's coordinator knows it: replicas see `sloppy` or `one`.
+//!
+//! | replicas that the coordinator can use | first attempt | if that is refused |
+//! | --- | --- | --- |
+//! | a majority | at `sloppy` | at `one` |
+//! | fewer, but several | with all of those | at `one` |
+//! | one | at `one` | |
+//!
+//! The second attempt covers what the coordinator cannot know: a replica that is rebuilding, has a
+//! corrupt record or has only just failed. It follows only a refusal, which has applied nothing. A
+//! scan, a count or a search always begins at `sloppy`.
+//!
+//! Without a majority a write asks for no hints, because a long outage uses up the room for them.
+//! Anti-entropy delivers it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::Context;
+use crate::api::{Consistency, Fault, Op, Reply, Request, WriteContext};
+use crate::causality::NodeId;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::protocol::{Seq, Ticket, byte, remaining_ms_floor};
+use crate::shard::replica::Duty;
+use crate::shard::view::{KeyPlacement, Path, Quorum};
+use crate::time::Mono;
+
+/// The requests at `available` that have no reply yet.
+#[derive(Debug, Default)]
+pub(crate) struct AvailableRequests {
+    open: BTreeMap<Ticket, Attempts>,
+    /// The second attempts, which the router starts in the same step.
+    pub(crate) retries: VecDeque<(Ticket, Box<Request>)>,
+}
+
+#[derive(Debug)]
+struct Attempts {
+    /// Whether the current attempt does without a majority.
+    is_degraded: bool,
+    second: Option<Box<Request>>,
+    deadline: Mono,
+}
+
+impl AvailableRequests {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+}
+
+impl Context<'_> {
+    /// Turns a client's request at `available` into its first attempt.
+    #[inline(never)]
+    pub(crate) fn begin_available(&mut self, ticket: Ticket, request: &mut Request) {
+        let at_one = Box::new(Request { level: Consistency::One, ..request.clone() });
+        request.level = Consistency::Sloppy;
+        if !self.may_degrade(&at_one) || planted(ExtraBug::AvailableNeedsMajority) {
+            return;
+        }
+        let deadline = self.now.mono.plus_ms(request.left_ms.into());
+        let mut attempts = Attempts { is_degraded: false, second: Some(at_one), deadline };
+        if let Some(place) = self.weakest_place(&request.op) {
+            let is_write = request.op.is_write();
+            let joint = self.view.joint_replicas(place.partition).filter(|_| is_write);
+            let majority = Quorum::majority(&place.replica_set).joint_with(joint);
+            let usable = majority.count(|node| self.can_serve(node, &request.op));
+            if !majority.is_met(|node| self.can_serve(node, &request.op)) {
+                (request.level, attempts.is_degraded) = (Consistency::One, true);
+                let number = if is_write { &mut request.w } else { &mut request.r };
+                // A majority of one set of a ring change would take a delete to the log.
+                *number = Some(byte(usable.min(majority.size() - 1))).filter(|&count| count > 1);
+                attempts.second.take_if(|_| number.is_none());
+            }
+            // A read, or a log that lacks a voter, is refused only when its time is up.
+            let may_wait = !is_write
+                || usable < place.replica_set.len() && self.plan_internal(request) == Path::Log;
+            if may_wait && attempts.second.is_some() {
+                request.left_ms = request.left_ms.div_ceil(2);
+            }
+        }
+        self.available.open.insert(ticket, attempts);
+    }
+
+    /// The placement of an operation's key; for a batch, of the key with the fewest usable replicas.
+    fn weakest_place(&self, op: &Op) -> Option<KeyPlacement> {
+        let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
+        let keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
+        let usable = |place: &KeyPlacement| {
+            place.replica_set.iter().filter(|&&node| self.can_serve(node, op)).count()
+        };
+        keys.filter_map(|key| self.view.place(key).ok()).min_by_key(usable)
+    }
+
+    /// Whether a request needs no consensus, and has not chosen its number of replicas.
+    fn may_degrade(&self, at_one: &Request) -> bool {
+        let number = if at_one.op.is_write() { at_one.w } else { at_one.r };
+        let is_plain = match &at_one.op {
+            // Two sides must not both take the same old value.
+            Op::Put { context, .. } | Op::Delete { context, .. }
+                if at_one.previous && !matches!(context, WriteContext::Token(_)) =>
+            {
+                false
+            }
+            Op::Conditional(command) => command.bucket().is_some_and(|bucket| {
+                self.view.is_convergent(bucket) && command.keys().next().is_some()
+            }),
+            Op::Explain { .. } | Op::Verify { .. } | Op::Outcome { .. } | Op::Define(_) => false,
+            Op::Get { .. }
+            | Op::Put { .. }
+            | Op::Delete { .. }
+            | Op::Expire { .. }
+            | Op::Batch { .. }
+            | Op::Scan(_)
+            | Op::Count { .. }
+            | Op::Conflicts { .. }
+            | Op::Search(_) => self.plan_internal(at_one) == Path::Plain,
+        };
+        is_plain && number.is_none() && self.view.layout().is_some_and(|it| it.roles.len() > 1)
+    }
+
+    /// Whether a replica is expected to answer. A write that one fails to store is unknown and gets
+    /// no second attempt, so for writes the reports of hung and full nodes count too.
+    fn can_serve(&self, node: NodeId, op: &Op) -> bool {
+        let is_full =
+            self.view.full.contains(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues);
+        let can_store =
+            if is_full { matches!(op, Op::Delete { .. }) } else { !self.view.sick.contains(&node) };
+        self.view.reaches(node) && (can_store || !op.is_write())
+    }
+
+    /// Answers a client while requests at `available` are open, unless a second attempt follows.
+    #[inline(never)]
+    pub(super) fn answer_or_retry(
+        &mut self,
+        ticket: Ticket,
+        depends_on: Seq,
+        mut reply: Box<Reply>,
+    ) {
+        if let Some(Attempts { is_degraded, second, deadline }) =
+            self.available.open.remove(&ticket)
+        {
+            let left_ms = remaining_ms_floor(self.now.mono, deadline);
+            let may_retry = lacks_replicas(&reply) && left_ms > 0 && depends_on == Seq(0);
+            if let Some(mut request) = second.filter(|_| may_retry) {
+                sometimes!("a refused request at available was tried again with one replica");
+                request.left_ms = left_ms;
+                let attempts = Attempts { is_degraded: true, second: None, deadline };
+                self.available.open.insert(ticket, attempts);
+                return self.available.retries.push_back((ticket, request));
+            }
+            if is_degraded && !matches!(*reply, Reply::Fault(_)) {
+                sometimes!("a request at available succeeded without a majority");
+                reply = Box::new(Reply::Degraded(reply));
+            }
+        }
+        self.out.replies.push((depends_on, ticket, reply));
+    }
+}
+
+/// Whether a request was refused because too few replicas served it in time.
+fn lacks_replicas(reply: &Reply) -> bool {
+    matches!(
+        reply,
+        Reply::Fault(
+            Fault::Unavailable { .. }
+                | Fault::Damaged { .. }
+                | Fault::TimedOut
+                | Fault::Stale { .. }
+        )
+    )
+}
