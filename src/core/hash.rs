@@ -3,6 +3,9 @@
 //! The slot is exactly that of Redis Cluster (CRC16/XMODEM of the hash tag or the key, modulo
 //! 16,384), so cluster-aware clients can route requests themselves. A token starts with its slot,
 //! so a partition is a range of adjacent slots, and ring order is token order.
+//!
+//! The other 50 bits of a token come from SHA-256. Keys with the same `{tag}` share a slot, and so
+//! a partition. Scans return keys in ring order.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

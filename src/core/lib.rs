@@ -1,6 +1,9 @@
 //! The pure core of Peerage: no clock, global randomness, socket, file or thread. The server and
 //! the simulator are two shells around it. ARCHITECTURE.md is the map.
 //!
+//! Both shells drive the core through the same codecs. A step is a plain function, so there is no
+//! polling order or callback to get wrong.
+//!
 //! This crate has no stable interface. Programs use the crate `peerage`, which exports the released
 //! items.
 //!

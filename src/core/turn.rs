@@ -8,6 +8,10 @@
 //!
 //! A batch that only applies decided log entries waits for the next one, as long as no output
 //! depends on it. The votes for those entries are durable, so it needs no fsync of its own.
+//!
+//! Batches grow with load, so one fsync serves many requests (group commit). Once a few dozen
+//! requests are waiting, the server runs them before it reads more sockets, while they are still in
+//! the CPU cache.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -24,6 +24,9 @@
 //! A token is refused with `bad_context` if it is corrupt, belongs to another partition, or names
 //! writes that its leader has not yet made. Other forgeries cannot be detected: the key may lose
 //! the versions that the token claims to have seen. No other key is affected.
+//!
+//! Only a client's token names single dots. Stored contexts remain version vectors, so a leader
+//! that lacks such a write fetches it first (`shard/replication/write/missing_write.rs`).
 
 use super::{Actor, Dot, Entry, VersionVector};
 use crate::encoding::put_varint;

@@ -1,4 +1,8 @@
 //! Node ids, actors, dots (write identifiers) and version vectors.
+//!
+//! Every start of a node uses a new actor. A node that lost state and kept its actor could reuse a
+//! dot, even if it skipped its counters ahead, and its peers would believe that they already had
+//! the new value. `retirement.rs` removes old actors from the clocks.
 
 use std::{fmt, mem};
 

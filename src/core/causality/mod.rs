@@ -4,6 +4,15 @@
 //! keeps its siblings and only the part of its causal context that the partition clock does not
 //! already cover. Source: Goncalves, Almeida, Baquero, Fonte, "DottedDB: Anti-Entropy without
 //! Merkle Trees, Deletes without Tombstones", SRDS 2017, scoped to a partition instead of a node.
+//!
+//! Versions are compared by causality, with dotted version vectors, because last-writer-wins loses
+//! acknowledged writes when clients write concurrently or a clock is wrong. A hybrid timestamp only
+//! picks the sibling that plain reads return, the *winner*.
+//!
+//! A partition's clock shows which writes its replica lacks, and a short dot log maps those writes
+//! to keys. So anti-entropy needs no Merkle trees, and costs in proportion to what was missed. Keys
+//! are compared one by one only if the dot log does not reach back far enough. The clock also
+//! covers the writes of a deleted key, which therefore needs no lasting tombstone.
 
 #![warn(clippy::indexing_slicing, clippy::as_conversions)]
 

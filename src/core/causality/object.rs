@@ -4,6 +4,9 @@
 //! An object without entries is a tombstone: a delete that some replica may not have seen yet.
 //! Invariant I3: an entry (a, n) in the context of key k means that every event of a *on k* up to n
 //! is known.
+//!
+//! Merging is a join: it is commutative, associative and idempotent. A removal that would break
+//! these laws is a separate write with its own dot (`copies.rs`).
 
 use std::cmp::{Ordering, Reverse};
 

@@ -6,6 +6,9 @@
 //! key's context the open rounds that its replicas know (`partition/open_rounds.rs`), and a merge
 //! drops the values of those rounds and of their leaders' earlier ones.
 //!
+//! A delete names rounds instead of a timestamp, because a timestamp from a fast clock would also
+//! erase later writes.
+//!
 //! A round takes no request and no newer version once a replica has heard of it. So a write that
 //! begins after the delete is never dropped, whatever the clocks say.
 //!

@@ -3,6 +3,13 @@
 //! It publishes one [`View`] at a time to the shards, which never query it. Like a shard, it is one
 //! struct with a `step` that never blocks, never fails, and reads no clock or global randomness.
 //! Each part owns its state and borrows a shared context; [`Cluster`] routes inputs to them.
+//!
+//! Only Paxos changes ownership. Gossip just spreads each node's address and current layout, and
+//! data requests never wait for consensus on a layout.
+//!
+//! Bootstrap needs no designated first node. Nodes form a cluster when every seed of every node is
+//! among them, and all have durably accepted the first layout. Two clusters form only if the seed
+//! graph is disconnected.
 
 mod bootstrap;
 mod context;

@@ -15,6 +15,9 @@
 //! | messages of relays, eviction and the feed | messages of ring changes |
 //!
 //! Only this module knows those encodings.
+//!
+//! The core has its own types because the released ones cannot grow. It converts for messages to
+//! other nodes, for results that are stored for retries, and for the released Rust interface.
 
 pub(crate) mod consistency;
 #[cfg(feature = "node")]

@@ -3,6 +3,9 @@
 //! The codec uses this module to parse commands, and the leader of a partition's log uses it to run
 //! them. Replies and error messages are those of Redis 7. docs/redis.md lists the differences.
 //!
+//! A command whose guarantee cannot be kept is refused, instead of working until the first network
+//! partition.
+//!
 //! | where | what |
 //! | --- | --- |
 //! | `commands/` | the table of all commands |

@@ -9,6 +9,10 @@
 //!
 //! A handler reads everything that it needs before it changes anything. If a record is cold or a
 //! batch has locked a key, the input is parked unchanged and later reruns from the start.
+//!
+//! One thread owns each key, so shards need no mutexes. Any shard can coordinate any request, and
+//! uses the same `Message` for other shards as for other nodes. To save those messages, the server
+//! hands single-key requests to the owning shard, in batches.
 
 mod calls;
 mod consensus;

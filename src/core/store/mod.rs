@@ -6,6 +6,8 @@
 //! The halves share no state and exchange only messages. Both are pure state machines over [`Disk`]
 //! and never block, so the server and the simulator drive the same code.
 //!
+//! A node has one append-only log, so there is no second copy of the data to keep consistent.
+//!
 //! # How a shell drives the WAL
 //!
 //! ```text

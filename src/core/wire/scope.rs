@@ -4,6 +4,10 @@
 //! passes the call through [`Call::confine`](super::Call::confine), which uses this file. A request
 //! that is not recognised here is refused.
 //!
+//! The codecs check every request and filter every list of keys, so shards know nothing of users. A
+//! script carries its scope to the shard, because its keys are not known in advance. A search
+//! carries its prefixes, because totals and scores describe every key that the index looks at.
+//!
 //! What that means for each kind of command:
 //!
 //! * those that name keys, and batches: every key must be in the scope.

@@ -1,5 +1,7 @@
 //! `backup follow`: keeps a directory current, with full backups and increments.
 //!
+//! An increment is the change feed, corrected by snapshots, so the nodes store nothing for it.
+//!
 //! | where | what |
 //! | --- | --- |
 //! | here | the schedule, retries and metrics |

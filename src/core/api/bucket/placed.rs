@@ -3,6 +3,11 @@
 //! A key of a single-partition bucket has the bucket's slot in its token instead of its own.
 //! Nothing else differs, so storage and repair need not know the policy. Only code that turns a
 //! name into a [`Key`] does, and it has a [`PlacedBucket`].
+//!
+//! Records and messages carry tokens, so ring changes need not know the policy either. To change
+//! the policy, one layout closes the bucket, every shard confirms that it is closed, and a later
+//! layout switches it. Keys are copied before the switch and deleted after it
+//! (`shard/features/conversion/`). A leader refuses a key that was placed by the other policy.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -5,6 +5,10 @@
 //! because a member that moved would escape a concurrent removal. It also says which entries of the
 //! chunks count (`spans.rs`). Source: Brown and Lakhani, "Big(ger) Sets", 2016.
 //!
+//! The number of chunks is fixed, because replicas that cannot reach each other cannot agree on a
+//! split. A read treats the head like that of a paged collection, but gets the members from a
+//! quorum instead of a leader.
+//!
 //! A member's chunk is its CRC16 modulo 16,384. The chunk's name is that number (u16), the bucket
 //! (u32), both big-endian, and the key. Its token is the key's, with the number in bits 16 to 29,
 //! and below them the number XOR bits 2 to 9 of the key's fingerprint. A span holds the first and

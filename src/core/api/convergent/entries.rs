@@ -4,6 +4,8 @@
 //! The ordinary merge of objects therefore keeps an entry unless a write has seen and replaced it,
 //! and storage, replication and repair need not know the types.
 //!
+//! An object is replicated whole, because its context claims every earlier event of its key.
+//!
 //! | tag | path | payload |
 //! | --- | --- | --- |
 //! | 0 | | a string from SET; a counter starts from it |

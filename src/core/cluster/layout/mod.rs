@@ -3,6 +3,10 @@
 //! Layouts are sent and hashed in a compact form, in which a replica set is a list of indexes into
 //! the sorted roles. With 1,024 partitions and three replicas that takes 4 KiB instead of 50.
 //! Decoding validates the input, so every [`Layout`] satisfies the invariants of its fields.
+//!
+//! An explicit table assigns partitions to nodes. Unlike random tokens, a table lets `placement.rs`
+//! balance the partitions, spread them over zones and move as few as possible. Nodes compare tables
+//! by hash and never recompute them.
 
 mod adoption;
 mod allow_mult;

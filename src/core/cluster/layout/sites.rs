@@ -3,6 +3,9 @@
 //! Invariants: the list of sites is empty if every member is in the site `default`; otherwise it
 //! names exactly the sites of the members, in order, and their factors add up to
 //! [`Layout::replicas`].
+//!
+//! All sites share one ring, so there is no second replication protocol. A node's site travels in
+//! its zone string, because the formats of roles and handshakes are frozen (`legacy/zone.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,11 @@
 //! A command that passes a limit ends the whole transaction, and the caller drops the keyspace.
 //! So does a command that needs keys or pages which were not loaded; the caller loads them and runs
 //! the transaction again.
+//!
+//! Direct calls, MULTI, Lua and newline-JSON share this evaluator. Most commands travel as a
+//! `Transaction`, whose fields and result are private. `GET`, `SET`, `DEL`, `EXPIRE` and the
+//! counters keep their released requests: some of them work without a majority, and a retry must be
+//! the same request through every protocol and version.
 
 pub(super) mod bits;
 mod collections;

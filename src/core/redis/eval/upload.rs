@@ -2,6 +2,9 @@
 //!
 //! Each part renames the hidden key, whose name has the number of the part. So a part that is
 //! repeated or out of order is noticed, and an abandoned upload is one key that expires.
+//!
+//! A restore writes large collections this way, so expiry and the page collector clean up after an
+//! interruption.
 
 use bytes::Bytes;
 

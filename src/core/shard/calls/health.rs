@@ -3,6 +3,9 @@
 //! While the disk hangs, the shard declines to lead the writes that other replicas can complete. A
 //! refusal depends on no put, so it leaves at once and the coordinator asks the next replica.
 //!
+//! Because a replica reports its own hung disk by refusing, coordinators need no knowledge of other
+//! nodes' disks, which could be stale.
+//!
 //! While the disk or the memory is full, the shard still takes a few writes of a log that has no
 //! majority without it. Otherwise it could not vote, not even for the deletes that make room.
 

@@ -63,6 +63,10 @@
 //!    (`causality/rounds.rs`).
 //!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
+//!
+//! Timestamps order plain writes with the log. The alternative, to write a SET again when it turns
+//! out to have lost, would need no clocks. But a conditional write could see the SET in between,
+//! and the SET would then take effect twice.
 
 mod absent;
 mod basis;

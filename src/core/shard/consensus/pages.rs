@@ -1,5 +1,10 @@
 //! The records that hold the pages of collections. Only the log writes them, and only its leader
 //! reads them for requests, from its own store. Every replica reads them for its search index.
+//!
+//! Pages are ordinary keys of an internal bucket, so replication, repair, compaction and ring
+//! changes treat them like other records. A request that needs a page from disk waits for the page
+//! and then runs again. A plain write can replace a collection's head, so the collector compares a
+//! directory of the pages' owners with a majority's view of those keys (`commands/directory.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,8 @@
 //! each replica acknowledges to the leader itself, so quorums are counted as without a relay. A
 //! leader that waits for such acknowledgements sends the write directly when they are overdue. What
 //! nobody waits for is not acknowledged, and anti-entropy makes up for its loss.
+//!
+//! The failure of a relay therefore costs only time.
 
 use smallvec::SmallVec;
 

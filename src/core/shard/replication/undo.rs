@@ -6,6 +6,10 @@
 //!
 //! The undo log is a stack of numbered records that never leave the node. Each is put before the
 //! change that it undoes. An empty one voids all below it, which can then be deleted at leisure.
+//!
+//! New pages cannot be staged instead: they arrive by pushes, key comparisons and read repair, and
+//! the clock must cover them at once. Only a forced removal needs the former pages, which the
+//! leader then writes back through the consensus log.
 
 use std::collections::BTreeSet;
 

@@ -11,6 +11,9 @@
 //!   references again, so a Value needs no tombstone.
 //! - A record refers to an existing Value only if the bytes were compared in memory.
 //! - The holders of a corrupt or missing Value are corrupt themselves, and it gets no new holder.
+//!
+//! A small value is repeated in each record instead, because a reference would cost memory and a
+//! second disk read.
 
 use std::collections::BTreeMap;
 

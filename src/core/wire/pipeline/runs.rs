@@ -4,6 +4,8 @@
 //! which has applied nothing, they go on as if the run had never been tried, and each meets its own
 //! limits and gets its own error.
 //!
+//! Because a run is applied or refused as a whole, the leader never has to undo one of its calls.
+//!
 //! The calls of a run start together, and the time that they waited before does not count. A run
 //! has no more scripts than the throttle has seen to finish quickly. If they turn out slower, the
 //! leader refuses the run after one turn's work, so a slow script runs alone with its own timeout.

@@ -8,6 +8,9 @@
 //! A page goes when it is empty; neighbours are never merged. Source: Sen and Tarjan, "Deletion
 //! Without Rebalancing in Multiway Search Trees", 2009.
 //!
+//! Pages are small, so a list needs no special head for its two ends, and one structure serves all
+//! types.
+//!
 //! | where | what |
 //! | --- | --- |
 //! | here | loading pages, and finding and reading pairs |

@@ -4,6 +4,9 @@
 //! A patch is the CRC32C of the stored page, followed by splices that apply in order. A splice is
 //! an offset, the number of bytes to remove there, and the bytes to insert. Each write extends the
 //! patch, until it is cheaper to write the page whole and delete its patch.
+//!
+//! A patch is an ordinary record, so neither the store nor anti-entropy needs deltas. The price is
+//! that reading a page takes two lookups.
 
 use bytes::Bytes;
 

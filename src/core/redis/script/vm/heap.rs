@@ -3,6 +3,9 @@
 //! Blocks are cut from an arena at a fixed address, one after the other. So a copy of its used part
 //! is a copy of the state, with valid pointers. Blocks that do not fit come from the global
 //! allocator, and a state that has any cannot be saved.
+//!
+//! The arena is saved once a script is compiled, and restored for each run. A run is then as
+//! isolated and repeatable as in a new Lua state, with no list of things to reset.
 
 #![allow(unsafe_code, reason = "it is the allocator of the interpreter")]
 

@@ -1,4 +1,7 @@
 //! Runs a Redis transaction on the keys of a log entry. It writes only if all of it ran.
+//!
+//! Transactions replicate their effects: the leader runs a transaction or script in memory, and
+//! proposes the resulting values in one slot. Followers never run Lua.
 
 use std::sync::Arc;
 

@@ -6,6 +6,9 @@
 //!
 //! Invariant: a snapshot has seen every entry since it was opened, or it is dropped. Writers never
 //! fail for it: one that outgrows its memory fails instead.
+//!
+//! Because a backup uses an ordinary scan, it still gets plain writes from a quorum. It reads large
+//! collections with a cursor (`api/collection/parts.rs`).
 
 mod cut;
 

@@ -5,6 +5,9 @@
 //! looks at the message. So votes always hold whole entries, and to Paxos an abridged message is
 //! only one that may be late or lost. A value is large if it would fill a page of a collection.
 //!
+//! A stored vote cannot be abridged too, because a plain write may replace the replica's copy of
+//! the value before the entry is decided.
+//!
 //! | where | what |
 //! | --- | --- |
 //! | `abridge` | the leader leaves the values out |

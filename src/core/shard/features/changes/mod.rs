@@ -14,6 +14,11 @@
 //! continues from a position only if it has every event that the consumer may have seen, so a key
 //! never goes back to an older state unannounced, and only if it can name every change since. If no
 //! replica can, the partition is reset and sent again. Nothing is sent before it is durable.
+//!
+//! A cursor holds a clock for each partition. Dots mean the same on every replica, so a feed can
+//! resume on any of them. Expiries have no dot: they are found by their offset in the same journal,
+//! or by their time in another replica's journal. A replica cannot name every change if its journal
+//! is too short, or if a key comparison has added events without keys.
 
 mod barrier;
 mod coordinator;

@@ -4,6 +4,9 @@
 //! replica and survives restarts as any delete does. Invariants: a key is deleted only if its
 //! record names an evicting bucket, and only at a level that meets every acknowledged write.
 //!
+//! A replica cannot simply drop a key. Its clock would then imply a delete of only the versions
+//! that it had, and an older version on another replica would win.
+//!
 //! | file | job |
 //! | --- | --- |
 //! | `hand` | finds cold keys, partition by partition |
@@ -12,6 +15,8 @@
 //! | `collecting` | counts the pages that are about to be freed |
 //! | `window` | limits the deletes under way by their latency |
 //! | `backpressure` | makes writes wait while eviction is behind |
+//!
+//! A key's bucket and count of uses take 13 bits of its index entry, and no further memory.
 
 mod backpressure;
 mod collecting;

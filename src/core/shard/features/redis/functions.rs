@@ -6,6 +6,8 @@
 //!
 //! Invariant: a change is acknowledged only when every shard has given up its lease, or all leases
 //! from before the change have expired. So no later FCALL runs the old code.
+//!
+//! All libraries are stored in one ordinary key, so repair and backups need no code for them.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,9 @@
 //! Invariant: a subscription is confirmed only when every holder has acknowledged it, or that
 //! holder's lease has expired. A lease is counted on monotonic clocks: by the holder from its
 //! question, and by the other side from its answer, with a margin for drift.
+//!
+//! Lost announcements and restarts need no repair, because a publisher whose lease has ended sends
+//! everything again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -12,6 +12,9 @@
 //! begins at a random token, so that frequent restarts leave no range out.
 //!
 //! Invariant: a replica repairs only itself, and only after it has heard from every holder.
+//!
+//! The copies vote on what a key should hold, instead of being merged. Without tombstones a lost
+//! record looks like a deleted one, so a merge would spread the loss.
 
 pub(crate) mod compare;
 mod repair;
