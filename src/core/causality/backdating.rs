@@ -1,8 +1,9 @@
-//! Timestamps for values that the log writes beside plain writes.
+//! Timestamps for values that the consensus log writes beside plain writes.
 //!
 //! Such a value must lose against every plain write that is still under way. So it is timestamped
 //! before the oldest write that can still be acknowledged, unless the version that it replaces is
-//! newer. The counter of the timestamp says so, and reports show the true time.
+//! newer. A reserved counter marks the timestamp as backdated, so that reports can show the true
+//! time.
 
 use super::Dot;
 use crate::causality::ActorExt;

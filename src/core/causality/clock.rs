@@ -168,7 +168,7 @@ impl PartitionClock {
         joined.events().saturating_sub(self.events())
     }
 
-    /// Whether it knows every event that `other` knows.
+    /// Whether this clock knows every event that `other` knows.
     pub(crate) fn includes(&self, other: &Self) -> bool {
         let nothing = Reach::default();
         other.0.iter().all(|(actor, theirs)| {
@@ -234,7 +234,8 @@ impl PartitionClock {
         self
     }
 
-    /// The newest actor of that log, and how far the clock has all its events.
+    /// The newest actor of the partition's Paxos log, and the number up to which this clock has all
+    /// of that actor's events.
     pub(crate) fn log_position(&self) -> Dot {
         let actor = self.newest_log_actor().unwrap_or(Actor(0));
         Dot { actor, seq: self.base_of(actor) }
@@ -245,8 +246,8 @@ impl PartitionClock {
         self.0.iter().map(|(actor, _)| *actor).rfind(Actor::is_log)
     }
 
-    /// The entry that would replace the actors before `current` of its node, apart from the last of
-    /// them, which hints may still name. `None` if that would not shrink the clock.
+    /// The retirement entry that would replace the node's actors before `current`, except the
+    /// latest of them, which hints may still name. `None` if the entry would not shrink the clock.
     pub(crate) fn retirement_before(&self, current: Actor) -> Option<Dot> {
         let actors = self.0.iter().rev().map(|entry| entry.0);
         let mut earlier = actors.filter(|it| it.tag() == current.tag() && *it < current).skip(1);
@@ -254,12 +255,12 @@ impl PartitionClock {
         earlier.next().map(|_| Dot::retirement(last, self.until(last).events()))
     }
 
-    /// Its entries for retired actors.
+    /// This clock's entries for retired actors.
     pub(crate) fn retirements(&self) -> impl Iterator<Item = Dot> {
         self.entries().filter(|entry| entry.is_retirement())
     }
 
-    /// Whether it knows all events of the actors that `retirement` covers.
+    /// Whether this clock knows all events of the actors that `retirement` covers.
     pub(crate) fn has_events_of(&self, retirement: Dot) -> bool {
         self.is_retired(retirement.actor)
             || self.until(retirement.actor).events() >= retirement.covered_events()

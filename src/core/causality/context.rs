@@ -50,7 +50,7 @@ pub enum ContextError {
     TooLong,
 }
 
-/// Everything that a token says.
+/// The decoded contents of a context token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CausalContext {
     pub(crate) vector: VersionVector,
@@ -63,7 +63,7 @@ pub(crate) struct CausalContext {
 }
 
 impl CausalContext {
-    /// For a client that is shown one of the siblings that `vector` covers.
+    /// The context for a client that is shown one of the siblings that `vector` covers.
     pub(crate) fn of_one_sibling(vector: VersionVector, shown: &Entry) -> Self {
         Self { vector, dots: vec![shown.dot], attempts: shown.name(), has_unseen: true }
     }
@@ -75,7 +75,7 @@ impl CausalContext {
             || self.attempts.is_some() && !entry.is_part() && entry.name() == self.attempts
     }
 
-    /// Without the part that only compare-and-set uses.
+    /// This context without the part that only compare-and-set uses.
     pub(crate) fn only_seen(mut self) -> Self {
         if std::mem::take(&mut self.has_unseen) {
             self.vector.retain(|actor, _| Some(actor) == self.attempts);

@@ -70,7 +70,7 @@ impl Actor {
         u32::try_from(self.0 & u64::from(u32::MAX)).expect("half of 64 bits is 32 bits")
     }
 
-    /// The actor under which the Paxos log of a partition writes. The tag 0 is reserved for it.
+    /// The actor under which the Paxos log of a partition writes. The tag 0 is reserved for logs.
     pub(crate) fn of_log(generation: u32) -> Self {
         Self::new(NodeTag(0), generation)
     }
@@ -78,7 +78,7 @@ impl Actor {
 
 #[easy_ext::ext(ActorExt)]
 pub impl Actor {
-    /// Whether it is the actor of a Paxos log.
+    /// Whether this is the actor of a Paxos log.
     fn is_log(&self) -> bool {
         self.tag() == NodeTag(0) && self.epoch() > 0
     }

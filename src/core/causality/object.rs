@@ -40,8 +40,8 @@ pub struct Entry {
     /// Kind of value; 0 = plain register.
     pub tag: u8,
     /// The position inside a composite value. For a plain register it is empty, or one byte that
-    /// says which of the values that lose against it are gone when it expires.
-    /// After a change of expiry it may also name the write that the value came from.
+    /// says which losing siblings expire with this value (`overwrite.rs`). After a change of expiry
+    /// the path may also name the write that the value came from.
     pub path: Bytes,
     /// The value itself.
     pub payload: Bytes,
@@ -61,7 +61,7 @@ pub struct Object {
 pub struct Put {
     /// The new object, with its full context.
     pub object: Object,
-    /// Dots of the siblings that it replaced, in order.
+    /// Dots of the siblings that the write replaced, in order.
     pub gone: Vec<Dot>,
 }
 
@@ -81,12 +81,13 @@ impl Entry {
         self.is_expired(unix_ms)
     }
 
-    /// Whether it is a member, a field or a share of a convergent value.
+    /// Whether this entry is a member, a field or a share of a convergent value.
     pub(crate) fn is_part(&self) -> bool {
         self.tag >= PART_TAG_MIN
     }
 
-    /// The bytes that it counts for in a budget. Parts are many, and may have no payload.
+    /// The size that this entry counts for in a byte budget. A part includes its overhead, because
+    /// parts are many and may have no payload.
     pub(crate) fn bytes(&self) -> usize {
         if self.is_part() {
             Self::part_bytes(&self.path, &self.payload)
@@ -105,8 +106,8 @@ impl Entry {
     }
 
     /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
-    /// else of its dot. An expiry change reuses it, so concurrent changes at two leaders leave one
-    /// visible value.
+    /// else of its dot. An expiry change reuses the fingerprint, so concurrent changes at two
+    /// leaders leave one visible value.
     pub fn fingerprint(&self) -> u64 {
         let Dot { actor, seq } = self.dot;
         if self.rid == 0 { (actor.0 ^ seq.rotate_left(32)).max(1) } else { self.rid }
@@ -124,7 +125,7 @@ impl Entry {
             || self.payload == other.payload && (self.renames(other) || other.renames(self))
     }
 
-    /// Whether it was written by the request `rid` with the value `payload`.
+    /// Whether this entry was written by the request `rid` with the value `payload`.
     fn is_attempt_of(&self, rid: u64, payload: &Bytes) -> bool {
         rid != 0 && self.rid == rid && self.payload == *payload
     }
@@ -137,12 +138,13 @@ pub impl Entry {
         other.dot.actor.is_log() && self.outlasts(other)
     }
 
-    /// Whether this is an overwrite at whose expiry `other` is gone too.
+    /// Whether this entry is an overwrite whose expiry also removes `other`.
     fn outlasts(&self, other: &Self) -> bool {
         self.rank() > other.rank() && self.overwrite().applies(self, other)
     }
 
-    /// Whether it goes with the value whose expiry it has changed (`renewal.rs`).
+    /// Whether this entry is a renewal: a copy with a new expiry, which is removed together with
+    /// the original value (`renewal.rs`).
     fn is_renewal(&self) -> bool {
         self.origin().is_some()
     }
@@ -160,7 +162,7 @@ impl Object {
         self.ctx.covers(dot) && self.dots().all(|own| own != dot)
     }
 
-    /// Whether it has neither siblings nor context: the key need not be stored.
+    /// Whether the object has neither siblings nor context: the key need not be stored.
     pub fn is_void(&self) -> bool {
         self.entries.is_empty() && self.ctx.is_empty()
     }
@@ -189,7 +191,7 @@ impl Object {
         self.values().filter(move |it| is_present.unwrap_or_else(|| self.is_live(it, unix_ms)))
     }
 
-    /// Whether its entries make one convergent value, instead of being rivals.
+    /// Whether the entries are parts of one convergent value, instead of conflicting siblings.
     pub(crate) fn has_parts(&self) -> bool {
         self.entries.iter().any(Entry::is_part)
     }

@@ -4,9 +4,9 @@
 //! winner. The siblings that rank below it are ordered before it, so they expire with it at the
 //! latest. Until then a plain loser can be read as a sibling, but one from the log is never shown.
 //!
-//! The first byte of the entry's `path` says so. Only reads and purges look at it, so the order of
-//! merges cannot matter. A loser that reaches no replica before the winner is purged there counts
-//! as a later write.
+//! The first byte of the entry's `path` marks an overwrite. Only reads and purges look at that
+//! byte, so the order of merges cannot matter. A loser that reaches no replica before the winner is
+//! purged there counts as a later write.
 
 use bytes::Bytes;
 
@@ -17,7 +17,8 @@ use crate::planted::{ExtraBug, planted};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overwrite {
     None,
-    /// Those that the log has written. Feature levels 3 and 4 know no more.
+    /// Only losers that the consensus log has written. Feature levels 3 and 4 support no wider
+    /// kind.
     LogValues,
     AllValues,
 }
@@ -32,8 +33,8 @@ impl Overwrite {
         }
     }
 
-    /// Whether it concerns this loser. The log orders its own values, and of two copies of one
-    /// value the one with the later expiry stays.
+    /// Whether this kind of overwrite applies to `loser`. The log orders its own values, and of two
+    /// copies of one value the one with the later expiry stays.
     pub(super) fn applies(self, winner: &Entry, loser: &Entry) -> bool {
         if loser.dot.actor.is_log() {
             return self != Self::None && !winner.dot.actor.is_log();

@@ -1,15 +1,16 @@
-//! When a convergent value expires. It does so as a whole, whatever its single entries say.
+//! The expiry of a convergent value. The value expires as a whole, whatever the expiry times of its
+//! individual entries.
 //!
-//! Some parts are *metadata*, and no value: the expiry that an EXPIRE has set, the record of what a
-//! reset has seen, and the tally of a split collection. A key that has nothing else is absent.
-//! `api/convergent/` has the other parts.
+//! Some parts are *metadata* rather than data: the expiry that an EXPIRE has set, the record of
+//! what a reset has seen, and the tally of a split collection. A key that has nothing else is
+//! absent. `api/convergent/` has the other parts.
 //!
 //! A write to an expired key first deletes the old value. An increment or add that outlives a `DEL`
 //! keeps the key's former TTL.
 //!
-//! If one side of a cut extends a key that expires on the other, the key is back after the cut. But
-//! if the other side has written to it since the expiry, the contents that had expired there stay
-//! deleted.
+//! If one side of a network partition extends the TTL of a key that expires on the other side, the
+//! key is back once the network heals. But if the other side has written to the key since the
+//! expiry, the contents that had expired there stay deleted.
 //!
 //! So an expired key is purged only once the replica has caught up with a majority of every site. A
 //! write that has reached no site's majority by then, for example at level `one`, comes too late. A
@@ -31,7 +32,7 @@ impl Entry {
         matches!(self.tag, EXPIRY_TAG | RESET_TAG | CUT_TAG | TALLY_TAG)
     }
 
-    /// Whether it records what a removal has seen, of a counter or of a split collection.
+    /// Whether this entry records what the removal of a counter or of a split collection has seen.
     pub(crate) fn is_reset(&self) -> bool {
         matches!(self.tag, RESET_TAG | CUT_TAG)
     }
@@ -63,8 +64,9 @@ impl Object {
 
     /// When a convergent value expires; 0 means never. Of concurrent expiries the latest wins.
     ///
-    /// A string keeps the expiry of its SET until an EXPIRE has seen it. Any other part has the
-    /// expiry of its key when it was written, which counts if a delete has taken the rest.
+    /// A string keeps the expiry of its SET until an EXPIRE has seen it. Any other part carries the
+    /// expiry that its key had when the part was written. That expiry applies if a delete has
+    /// removed the other entries.
     pub(crate) fn joint_expiry_ms(&self) -> u64 {
         let expiries = || self.entries.iter().filter(|entry| entry.tag == EXPIRY_TAG);
         let is_loser = |string: &Entry| self.strings().any(|it| it.outlasts(string));
@@ -80,7 +82,7 @@ impl Object {
         self.has_value() && !(1..=unix_ms).contains(&self.joint_expiry_ms())
     }
 
-    /// The times at which some value of any key expires.
+    /// The times at which this object's values expire, whether or not the object is convergent.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = u64> {
         let has_parts = self.has_parts();
         let joint = (has_parts && self.has_value()).then(|| self.joint_expiry_ms());

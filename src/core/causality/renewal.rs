@@ -14,7 +14,7 @@ use super::{Actor, Dot, Entry, Object};
 use crate::planted::{ExtraBug, planted};
 
 impl Entry {
-    /// The dot under which its value was first written, if it is a renewal.
+    /// If this entry is a renewal, the dot under which its value was first written.
     pub(crate) fn origin(&self) -> Option<Dot> {
         let ([actor, seq], []) = self.path.get(1..)?.as_chunks() else { return None };
         let (actor, seq) = (Actor(u64::from_le_bytes(*actor)), u64::from_le_bytes(*seq));
@@ -37,14 +37,15 @@ impl Entry {
 }
 
 impl Object {
-    /// The origin for a renewal of its live winner. There is none if a newer sibling has expired: a
-    /// leader with a slower clock may renew that one, and each renewal would remove the other.
+    /// The origin for a renewal of this object's live winner. There is none if a newer sibling has
+    /// expired: a leader with a slower clock may renew that sibling, and each renewal would remove
+    /// the other.
     pub(crate) fn origin_for(&self, renewed: &Entry) -> Option<Dot> {
         (self.winner()?.hlc == renewed.hlc && !planted(ExtraBug::RenewalRevives))
             .then(|| renewed.origin().unwrap_or(renewed.dot))
     }
 
-    /// Whether it has removed the value that an entry renews.
+    /// Whether this object has removed the value that an entry renews.
     pub(crate) fn has_removed_origin(&self, entry: &Entry) -> bool {
         entry.origin().is_some_and(|origin| {
             self.supersedes(origin) && !self.entries.iter().any(|it| it.renews_same_value(entry))

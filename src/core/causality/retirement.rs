@@ -1,12 +1,13 @@
 //! Retired actors: how clocks and contexts stay small although every start adds an actor.
 //!
-//! Once all replicas of a partition have the same events of a node's old actors, one entry replaces
-//! theirs. It has the newest of those actors, and covers every event of that actor and of the
-//! node's earlier ones. Its sequence number is [`RETIRED`] plus the number of those events, so a
-//! clock still counts as many events as before, and can be compared with one that lists the actors.
+//! Once all replicas of a partition have the same events of a node's old actors, one *retirement
+//! entry* replaces the entries of those actors. It names the newest of those actors, and covers
+//! every event of that actor and of the node's earlier ones. Its sequence number is [`RETIRED`]
+//! plus the number of those events, so a clock still counts as many events as before, and can be
+//! compared with one that lists the actors.
 //!
-//! Such an entry is stored, sent and joined like any other. `shard/anti_entropy/retirement.rs`
-//! decides when one is made.
+//! A retirement entry is stored, sent and joined like any other.
+//! `shard/replication/anti_entropy/retirement.rs` decides when one is made.
 
 use super::{Actor, Dot};
 
@@ -14,22 +15,23 @@ use super::{Actor, Dot};
 const RETIRED: u64 = 1 << 47;
 
 impl Dot {
-    /// The entry for `last` and the earlier actors of its node, which made so many events in all.
+    /// The retirement entry for `last` and the earlier actors of its node, which together made
+    /// `events` events.
     pub(crate) fn retirement(last: Actor, events: u64) -> Self {
         Self { actor: last, seq: RETIRED + events.min(RETIRED - 1) }
     }
 
-    /// Whether this is such an entry instead of an event.
+    /// Whether this dot is a retirement entry instead of an event.
     pub(crate) fn is_retirement(self) -> bool {
         self.seq / RETIRED == 1
     }
 
-    /// Whether this is such an entry, and covers `actor`.
+    /// Whether this clock entry retires `actor`.
     pub(super) fn retires(self, actor: Actor) -> bool {
         self.is_retirement() && actor.tag() == self.actor.tag() && actor <= self.actor
     }
 
-    /// The number of events that it covers as the entry of a version vector.
+    /// The number of events that this dot covers as an entry of a version vector.
     pub(crate) fn covered_events(self) -> u64 {
         if self.is_retirement() { self.seq - RETIRED } else { self.seq }
     }

@@ -10,12 +10,12 @@
 //! `DELETED`. Markers are thus joined, stored and sent like any context entry, and no clock ever
 //! covers one. `partition/retry_markers.rs` describes their garbage collection.
 //!
-//! Only deletes, the log and a write whose context names the request flag markers. If every write
-//! did, two requests applied in opposite orders on two replicas would remove each other and leave
-//! nothing. But an object with a marker and no value of that name has replaced the request too. It
-//! drops the attempts that rank below one of its values, or that cannot have replaced any of them.
-//! Of two requests that may have replaced each other, the higher one stays. The scheme is original
-//! to Peerage.
+//! A marker is flagged only by a delete, by the consensus log, or by a write whose context names
+//! the request. If every write did, two requests applied in opposite orders on two replicas would
+//! remove each other and leave nothing. But an object with a marker and no value of that name has
+//! replaced the request too. Such an object drops the attempts that rank below one of its values,
+//! or that cannot have replaced any of them. Of two requests that may have replaced each other, the
+//! higher one stays. The scheme is original to Peerage.
 //!
 //! Retry markers do not cover these cases:
 //!
@@ -40,7 +40,8 @@ use crate::planted::{ExtraBug, planted};
 /// Sequence numbers that no real actor will ever reach.
 const RETRIED: u64 = 0xffff_ffff_0000_0001;
 pub(super) const DELETED: u64 = RETRIED + 1;
-/// So many retried changes of expiry apart, two copies of a value still read as one.
+/// Two copies of a value still read as one if at most this many retried changes of expiry separate
+/// them.
 const RENAMES_MAX: usize = 16;
 
 impl Actor {
@@ -73,7 +74,7 @@ impl Entry {
         (self.rid != 0).then(|| Actor::of_attempts(self.rid, &self.payload))
     }
 
-    /// Whether changes of expiry have derived its fingerprint from that of `other`.
+    /// Whether changes of expiry have derived this entry's fingerprint from that of `other`.
     pub(super) fn renames(&self, other: &Self) -> bool {
         let derived = std::iter::successors(Some(other.fingerprint()), |&rid| Some(renamed(rid)));
         derived.take(RENAMES_MAX).any(|rid| rid == self.rid)
@@ -197,8 +198,9 @@ impl Object {
                 || !other.supersedes(it.dot)
                     && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
         };
-        // A paused node dates its attempt too late. Rank matters only if it may have replaced ours.
-        // A stand-in (`Object::of_event`) has no timestamp and no name, and may be the attempt.
+        // A paused node dates its attempt too late. Rank matters only if the attempt may have
+        // replaced one of this object's values. A stand-in (`Object::of_event`) has no timestamp
+        // and no name, and may be the attempt.
         let is_untouched =
             |it: &Entry| it.hlc.0 != 0 && !other.supersedes(it.dot) && !is_retried(it);
         let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
@@ -208,14 +210,15 @@ impl Object {
             && !planted(ExtraBug::FirstAttemptSurvives)
     }
 
-    /// The fingerprint that a sibling gets with a new expiry. If its write was retried it is
-    /// another one, so that the attempts with the old expiry count as replaced.
+    /// The fingerprint that a sibling gets with a new expiry. The fingerprint changes if the
+    /// sibling's write was retried, so that the attempts with the old expiry count as replaced.
     pub(crate) fn renewed_fingerprint(&self, entry: &Entry) -> u64 {
         if self.ctx.marks(entry) { renamed(entry.rid) } else { entry.fingerprint() }
     }
 
-    /// Prepares a delete of the siblings that it has `seen`. Flags their retry markers and those in
-    /// `token`, or all markers if no sibling will remain. Returns the dots of the removed attempts.
+    /// Prepares a delete of the siblings that the delete has `seen`. Flags their retry markers and
+    /// those in `token`, or all markers if no sibling will remain. Returns the dots of the removed
+    /// attempts.
     pub fn delete_attempts(
         &mut self,
         seen: impl Fn(&Entry) -> bool,

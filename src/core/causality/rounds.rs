@@ -1,10 +1,10 @@
 //! Round markers: how a plain write outlasts a write of the consensus log that is still undecided.
 //!
 //! An HSET that is decided after a plain delete contains the old hash, and would bring it back. The
-//! delete cannot cover its dot, which goes to another write if the entry is not chosen. So a value
-//! from the log names the *round* that wrote it, which is never reused. A delete records in the
-//! key's context the open rounds that its replicas know (`partition/open_rounds.rs`), and a merge
-//! drops the values of those rounds and of their leaders' earlier ones.
+//! delete cannot cover the dot of the HSET, which goes to another write if the entry is not chosen.
+//! So a value from the log names the *round* that wrote it, which is never reused. A delete records
+//! in the key's context the open rounds that its replicas know (`partition/open_rounds.rs`), and a
+//! merge drops the values of those rounds and of their leaders' earlier ones.
 //!
 //! A delete names rounds instead of a timestamp, because a timestamp from a fast clock would also
 //! erase later writes.
@@ -29,7 +29,8 @@ use serde::{Deserialize, Serialize};
 use super::retry::DELETED;
 use super::{Actor, ActorExt, Dot, Entry, Object, VersionVector};
 
-/// The low bits of a [`RoundId`], which count. Rounds that differ in the others are not compared.
+/// The low bits of a [`RoundId`], which hold a serial number. Rounds that differ in the other bits
+/// are not compared.
 const SERIAL_BITS: u32 = 16;
 const SERIAL_MASK: u64 = (1 << SERIAL_BITS) - 1;
 /// The numbers of round markers.
@@ -86,7 +87,8 @@ impl Dot {
 }
 
 impl Entry {
-    /// The round that wrote it, if it is a value from the log and names one.
+    /// The consensus round that wrote this entry, if the entry comes from the log and names a
+    /// round.
     pub(crate) fn round(&self) -> Option<RoundId> {
         let in_path = self.path.get(1..).and_then(|rest| rest.try_into().ok());
         let id = in_path.map_or(self.rid, u64::from_le_bytes);
@@ -115,8 +117,9 @@ impl Entry {
         }
     }
 
-    /// Stores the round in place of a request id. A change of expiry needs that field, and uses its
-    /// `path`, unless it has an origin there, which keeps it from reviving anything (`renewal.rs`).
+    /// Stores the round in place of a request id. A change of expiry needs its request id, so the
+    /// round goes into `path` instead. If `path` holds an origin, no round is stored: the origin
+    /// already keeps the entry from reviving a deleted value (`renewal.rs`).
     pub(crate) fn set_round(&mut self, RoundId(id): RoundId) {
         if self.rid == 0 {
             self.rid = id;

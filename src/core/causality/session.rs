@@ -112,7 +112,8 @@ impl SessionToken {
         self.is_too_large()
     }
 
-    /// The part needed by a request for the key at ring token `place`; `None` if it has no key.
+    /// The part needed by a request for the key at ring token `place`; `None` if the request has no
+    /// key.
     pub fn part(&self, place: Option<Token>) -> SessionPart {
         let place = place.filter(|_| !self.is_new());
         let partition = place.map(|place| place.partition(self.ring.partitions));
