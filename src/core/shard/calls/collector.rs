@@ -54,9 +54,9 @@ pub(crate) enum CallState<A> {
 /// What a read does about an overdue replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
-    /// It asks another one early, at the cost of the hedge budget.
+    /// Ask another replica early, at the cost of the hedge budget.
     Hedge,
-    /// The budget is spent or the replica is only busy, so it waits for a full timeout.
+    /// The budget is spent or the replica is only busy, so wait for a full timeout.
     Wait,
     /// The replica has timed out, and another one is asked.
     FailOver,
@@ -91,12 +91,12 @@ impl<A> Collector<A> {
         self.calls.len() - 1
     }
 
-    /// The same for the next candidate, if there is one.
+    /// Like `call`, for the next candidate, if there is one.
     pub(crate) fn call_next(&mut self, now: Mono) -> Option<usize> {
         self.call_next_if(now, |_| true)
     }
 
-    /// The same for the next candidate that `fits`. Those before it are dropped.
+    /// Like `call`, for the next candidate that `fits`. Drops the candidates before that one.
     pub(crate) fn call_next_if(
         &mut self,
         now: Mono,
@@ -217,7 +217,7 @@ impl<A> Collector<A> {
         self.iter().filter_map(|call| call.problem(view)).collect()
     }
 
-    /// The same, followed by the members of a quorum that could not even be called.
+    /// The result of `problems`, followed by the members of a quorum that could not even be called.
     pub(crate) fn problems_of(&self, view: &ShardView, quorum: Quorum<'_>) -> Vec<String> {
         self.problems(view).into_iter().chain(self.problems_of_uncalled(view, quorum)).collect()
     }
@@ -232,7 +232,8 @@ impl<A> Collector<A> {
         unavailable(quorum.size(), self.answers().count(), &self.problems_of(view, quorum))
     }
 
-    /// The same if the waiting calls could not complete the quorum, so they are not to blame.
+    /// Like `unavailable`, for when even the waiting calls could not complete the quorum. The fault
+    /// does not blame those calls.
     pub(crate) fn too_few_left(&self, view: &ShardView, quorum: Quorum<'_>) -> Fault {
         let failed = self.iter().filter(|it| !it.is_waiting()).filter_map(|it| it.problem(view));
         let problems: Vec<String> = failed.chain(self.problems_of_uncalled(view, quorum)).collect();

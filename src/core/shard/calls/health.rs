@@ -22,7 +22,7 @@ use crate::shard::replica::{Condition, Duty};
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
-/// A disk is stalled if it finishes no read for so many milliseconds.
+/// A disk is stalled if it finishes no read for this many milliseconds.
 const READ_STALL_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct NodeHealth {
     pub(crate) is_stopping: bool,
     /// The bytes that catch-ups may store without room.
     pub(crate) reserve_bytes: usize,
-    /// The bytes that they have stored since there was last room.
+    /// The bytes that catch-ups have stored since there was last room.
     pub(crate) reserve_used: usize,
 }
 
@@ -62,13 +62,13 @@ impl Context<'_> {
         self.obstacle(duty).is_none()
     }
 
-    /// The condition that forbids such a duty.
+    /// The condition of the node that forbids `duty`, if any.
     #[inline]
     pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
         duty.rule().forbidden_by.iter().copied().find(|&it| self.is(it))
     }
 
-    /// Refuses a request that needs such a duty, if the status forbids it.
+    /// Refuses a request that needs `duty`, if a condition of the node forbids that duty.
     pub(crate) fn require(&self, duty: Duty) -> Result<(), Fault> {
         self.obstacle(duty).map_or(Ok(()), |condition| Err(self.refusal(condition)))
     }
@@ -94,7 +94,8 @@ impl Context<'_> {
     pub(crate) fn time_disk(&mut self) {
         self.queues.parked.time_reads(self.now.mono);
         if self.health.probe.0 <= self.loopback.durable() {
-            // A stall lasts until its backlog is written, or new writes would be refused for that.
+            // A stall lasts until its backlog is written, or new writes would be refused because of
+            // the backlog.
             let lasts =
                 self.health.was_stalled && self.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
             let since = if lasts { self.health.probe.1 } else { self.now.mono };
@@ -122,23 +123,24 @@ impl Context<'_> {
         (self.now.mono.ms_since(since) >= READ_STALL_MS).then_some(since)
     }
 
-    /// Whether to refuse a write because more than `limit` bytes are not durable. It has had its
-    /// turn in the queue to the disk, so a disk that works may go well beyond that.
+    /// Whether to refuse a write because more than `limit` bytes are not durable. The write has
+    /// already waited in the disk queue, so a working disk may go well beyond the limit.
     #[inline]
     pub(crate) fn is_disk_overrun(&self, limit: usize) -> bool {
         let bytes = self.table.undurable_bytes();
         bytes > limit && (self.is(Condition::Stalled) || bytes > limit + BATCHES_BYTES_MAX)
     }
 
-    /// Whether more than `limit` bytes are not durable, or the disk hangs and they outgrow their
-    /// share of memory.
+    /// Whether more than `limit` bytes are not durable, or the disk hangs and the undurable bytes
+    /// outgrow their share of memory.
     #[inline]
     pub(crate) fn has_backlog_above(&self, limit: usize) -> bool {
         let bytes = self.table.undurable_bytes();
         bytes > limit || bytes > self.memory.undurable_bytes() && self.hangs_with(1)
     }
 
-    /// Whether the disk hangs, and undurable puts take more than so many times that share.
+    /// Whether the disk hangs, and undurable puts take more than `shares` times their share of
+    /// memory.
     pub(crate) fn hangs_with(&self, shares: usize) -> bool {
         self.is(Condition::Stalled)
             && self.table.undurable_bytes() / shares > self.memory.undurable_bytes()

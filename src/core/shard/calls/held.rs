@@ -1,7 +1,7 @@
 //! The reads and acknowledgements that wait for the locks of transactions.
 //!
-//! Each waits only for the locks that it met. A later transaction is ordered after it, so a key
-//! that is never free starves no plain request.
+//! A request waits only for the locks that existed when it arrived. A later transaction is ordered
+//! after the request, so a key that is never free starves no plain request.
 
 use smallvec::SmallVec;
 
@@ -15,7 +15,7 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(crate) struct HeldRequests {
     pub(crate) queue: Vec<Held>,
-    /// When they are looked at again, unless a put ends a lock before that.
+    /// When to recheck the requests, unless a put releases a lock sooner.
     pub(crate) deadline: Option<Mono>,
     pub(crate) next_inquiry: Mono,
 }
@@ -56,7 +56,7 @@ impl Wait {
         wait.goes_on(owned, are_known).then_some(wait)
     }
 
-    /// Whether it waits for a lock that the replica knows.
+    /// Whether this wait is for a lock that the replica knows.
     pub(crate) fn has_lock(&self) -> bool {
         self.upto.is_some()
     }

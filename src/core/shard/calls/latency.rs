@@ -7,7 +7,7 @@
 //!
 //! Each node has a running integer estimate of its 99th percentile. The estimate rises quickly on a
 //! slower response and falls slowly on a faster one, in a ratio of 99 to 1, so about one response
-//! in a hundred exceeds it. Source: ours, after the stochastic approximation of quantiles of
+//! in a hundred exceeds it. Source: adapted from the stochastic approximation of quantiles of
 //! Robbins and Monro, 1951.
 //!
 //! For a node in another site, the estimate is of the time beyond the round trip, which is added to
@@ -52,7 +52,8 @@ pub(crate) struct Latency {
     writes: BTreeMap<NodeId, u64>,
     /// For each unresponsive node, its consecutive timeouts and the time of the next probe.
     silent: BTreeMap<NodeId, (u32, Mono)>,
-    /// Until when each node is avoided that left a page unanswered or had no room for a repair.
+    /// The nodes that left a page unanswered or had no room for a repair, each with the time until
+    /// which it is avoided.
     avoided: BTreeMap<NodeId, Mono>,
     /// The node that last refused a repair because its disk is full.
     pub(crate) last_full: Option<NodeId>,

@@ -69,7 +69,7 @@ pub(crate) fn fetch(
     (fetched, depends_on)
 }
 
-/// The same, but reads no large value if the key's outline `suffices`.
+/// Like `fetch`, but reads no large value if the key's outline `suffices`.
 pub(crate) fn fetch_outline(
     table: &mut dyn Table,
     queues: &mut WaitQueues,
@@ -101,7 +101,7 @@ impl Loader {
         found
     }
 
-    /// The same for [`Table::read`].
+    /// [`Table::read`] for a reader that is to be resumed if the record is cold.
     pub(crate) fn read(
         &mut self,
         table: &mut dyn Table,
@@ -115,7 +115,8 @@ impl Loader {
         found
     }
 
-    /// Resumes a reader when a disk read ends that has been started already.
+    /// Resumes `reader` when the disk read of `token` ends. That read must have been started
+    /// already.
     pub(crate) fn wait(&mut self, reader: Reader, token: Token) {
         self.awaited[reader as usize].insert(token);
     }

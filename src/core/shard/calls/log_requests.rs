@@ -32,15 +32,16 @@ pub(crate) struct LogRequest {
 /// What the coordinator does with the result of a request.
 #[derive(Debug)]
 pub(crate) enum Continuation {
-    /// Sends it on. A session that reads must also remember what it had seen before.
+    /// Replies with the result. A session that reads must also remember what it had seen before.
     Answer { origin: Origin, seen: Option<PartitionClock> },
     /// Runs this scan or count, now that a majority has applied the log.
     Resume(Plain),
-    /// Sends it on, but takes the plain path if the log refuses for lack of a majority.
+    /// Replies with the result, but takes the plain path if the log refuses for lack of a majority.
     AnswerOrFallBack(Plain),
-    /// Sends it on, but deletes within the site if the log fails in any way.
+    /// Replies with the result, but deletes within the site if the log fails in any way.
     AnswerOrDelete(Box<LocalDelete>),
-    /// Combines it with what the replicas said about a plain write of that id, if they were asked.
+    /// Combines the result with what the replicas said about a plain write of that id, if they were
+    /// asked.
     Outcome { origin: Origin, plain: Option<Settled> },
     /// Tells the collector of pages.
     Swept(PartitionId),
@@ -67,7 +68,7 @@ pub(crate) type Begin = fn(&mut Context<'_>, Ticket, Box<Request>) -> Result<(),
 pub(crate) struct LocalDelete {
     pub(crate) routing: Routing,
     pub(crate) request: Box<Request>,
-    /// The versions that its site had.
+    /// The versions that the delete's site had.
     pub(crate) found: Object,
     pub(crate) deadline: Mono,
 }
@@ -261,7 +262,8 @@ fn command(op: Op, partition: PartitionId) -> Result<Command, Fault> {
     })
 }
 
-/// What a request needs; `number` applies unless it counts replicas by site.
+/// The replicas that must apply a request. `number` is used unless the request's level counts
+/// replicas by site.
 pub(crate) fn copies_for(demand: Demand, number: u8) -> Copies {
     if demand.is_local() {
         Copies::Local

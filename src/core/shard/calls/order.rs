@@ -2,7 +2,7 @@
 //!
 //! Each order begins with the reachable replicas, nearest first, and moves the sick ones to the
 //! end. Requests for one key go by the circuit breaker of `latency.rs`. Pages are too rare and too
-//! slow to open it, so one timeout makes them avoid a node for a while.
+//! slow to open the breaker, so one timeout makes requests for pages avoid a node for a while.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::shard::view::{Quorum, ShardView};
 pub(crate) struct Stragglers(Vec<NodeId>);
 
 impl Stragglers {
-    /// Begins with those that earlier operations have met.
+    /// Begins with the stragglers that earlier operations have found.
     pub(crate) fn known(cx: &Context<'_>) -> Self {
         Self(cx.latency.avoided(cx.now.mono))
     }
@@ -32,7 +32,7 @@ impl Stragglers {
         }
     }
 
-    /// Whether a collector waits for one of them.
+    /// Whether a collector waits for a straggler.
     pub(crate) fn hold_up<A>(&self, collector: &Collector<A>) -> bool {
         collector.waiting().any(|(_, node)| self.0.contains(&node))
     }
@@ -55,12 +55,12 @@ pub(crate) fn nearest(view: &ShardView, quorum: Quorum<'_>) -> Vec<NodeId> {
     quorum.candidates(view).collect()
 }
 
-/// The same without this node.
+/// The reachable replicas of a quorum other than this node, nearest first.
 pub(crate) fn peers(view: &ShardView, quorum: Quorum<'_>) -> Vec<NodeId> {
     quorum.candidates(view).filter(|&node| !view.is_me(node)).collect()
 }
 
-/// For the read of a key, which may have just found a replica `late`.
+/// The order for the read of a key, which may have just found a replica `late`.
 pub(crate) fn for_read(
     cx: &mut Context<'_>,
     quorum: Quorum<'_>,
@@ -79,22 +79,23 @@ pub(crate) fn for_write(cx: &mut Context<'_>, quorum: Quorum<'_>, declined: bool
     nodes
 }
 
-/// For the chunks of a key, which are pages too.
+/// The order for the chunks of a key, which are pages too.
 pub(crate) fn for_chunks(cx: &Context<'_>, quorum: Quorum<'_>) -> Vec<NodeId> {
     let mut nodes = Stragglers::known(cx).order(cx.view, quorum);
     nodes.order_by_key(|&node| cx.latency.is_unresponsive(node, cx.now.mono));
     nodes
 }
 
-/// For a change feed, which stays with its `last` replica if that is in this site.
+/// The order for a change feed, which stays with its `last` replica if that replica is in this
+/// site.
 pub(crate) fn for_feed(view: &ShardView, id: PartitionId, last: Option<NodeTag>) -> Vec<NodeId> {
     let mut nodes = nearest(view, Quorum::one(view.replicas(id)));
     nodes.order_by_key(|&node| Some(node.tag()) != last || !view.is_near(node));
     nodes
 }
 
-/// The node that searches next, given the partitions that each could take: this one, and then the
-/// one with the most.
+/// The node that searches next, given the partitions that each could take: this node first, and
+/// then the node with the most partitions.
 pub(crate) fn for_search(
     view: &ShardView,
     offers: &BTreeMap<NodeId, Vec<PartitionId>>,

@@ -8,7 +8,7 @@
 //! 2. That delay halves every [`HALF_LIFE_MS`], so a node that stops answering soon has no excuse.
 //! 3. A shard whose own timers run late excuses all nodes, because their answers may be unread.
 //!    So does a run of slow answers from any nodes, until the next prompt one.
-//! 4. A node that has answered nothing sent since is probed with a few repeats, not with all.
+//! 4. A node that has answered no later request either is probed with a few repeats, not with all.
 //! 5. While its timers run late, a shard lets only a few forwarded writes fail over. At the start
 //!    of a flood no slow answer has come yet, and sending them all again would double the load.
 //!
@@ -21,20 +21,21 @@ use super::Context;
 use crate::causality::NodeId;
 use crate::time::Mono;
 
-/// A faster answer says nothing about load, in microseconds.
+/// An answer within this many microseconds says nothing about load.
 const PROMPT_US: u64 = 10_000;
 const HALF_LIFE_MS: u64 = 500;
 /// The longest delay that counts, in milliseconds. It excuses a silence of at most this long.
 const DELAY_MS_MAX: u64 = 1_000;
-/// The same for the delay that follows from this shard's late timers.
+/// The longest delay that this shard's own late timers can excuse, in milliseconds.
 const OWN_DELAY_MS_MAX: u64 = 150;
-/// One answer at most doubles a delay and adds so many milliseconds, because it may be an outlier.
+/// One answer at most doubles a delay and adds this many milliseconds, because it may be an
+/// outlier.
 const GROWTH_MS: u64 = 25;
-/// A node is sick, and not busy, if it is so many times slower than one that could replace it.
+/// A node is sick, and not busy, if it is this many times slower than one that could replace it.
 const SICK_FACTOR: u64 = 4;
 /// The interval at which a postponed timer is checked again, in milliseconds.
 const RECHECK_MS: u64 = 50;
-/// The repeats that a silent node is sent in that interval.
+/// The most repeats that a silent node is sent within `RECHECK_MS`.
 const PROBES_MAX: u32 = 2;
 /// The writes that a busy shard lets fail over within [`HALF_LIFE_MS`].
 const FAILOVERS_MAX: u32 = 8;
@@ -71,7 +72,7 @@ pub(crate) struct Pace {
 struct NodePace {
     /// One for each kind of [`Work`].
     delays: [Peak; KINDS],
-    /// When the newest request for a vote left that the node has answered.
+    /// The send time of the newest vote request that the node has answered.
     answered: Mono,
     /// The probes of the current interval, and its end.
     probes: (u32, Mono),
@@ -184,7 +185,8 @@ impl Context<'_> {
         self.is_within(self.delay_ms(work, node), node, sent)
     }
 
-    /// The same, unless the `other` node, which could do the work instead, is much faster.
+    /// Like `is_busy`, but `false` if the `other` node, which could do the work instead, is much
+    /// faster.
     pub(crate) fn is_worth_awaiting(
         &self,
         work: Work,
@@ -201,8 +203,8 @@ impl Context<'_> {
             && self.now.mono < self.latency.earliest_answer(node, sent).plus_ms(2 * delay_ms)
     }
 
-    /// Whether a request for a vote that left at `sent` may be repeated now. It is probably lost if
-    /// the node has answered a later one. Otherwise the repeat counts as a probe.
+    /// Whether a request for a vote that left at `sent` may be repeated now. The request is
+    /// probably lost if the node has answered a later one. Otherwise the repeat counts as a probe.
     pub(crate) fn may_repeat(&mut self, node: NodeId, sent: Mono) -> bool {
         let (pace, now) = (self.latency.pace.nodes.entry(node).or_default(), self.now.mono);
         if pace.answered > sent {

@@ -43,7 +43,7 @@ pub(crate) enum Waiting {
 
 /// A request that keeps what it has read while it waits for a key.
 pub(crate) trait Suspended: ShardState {
-    /// The time that it had left when it was parked, in milliseconds.
+    /// The time that the request had left when it was parked, in milliseconds.
     fn left_ms(&self) -> u32;
 
     fn resume(self: Box<Self>, cx: &mut Context<'_>, left_ms: u32);

@@ -13,14 +13,15 @@ use crate::time::Mono;
 /// The time that a leader gets for a small batch, in milliseconds. By then one with a stalled disk
 /// declines further writes.
 pub(crate) const BATCH_LEADER_MS: u64 = LOG_DISK_STALL_MS + 50;
-/// It gets one more millisecond for each key, and for so many bytes.
+/// A batch's leader gets one more millisecond per key, and one more per this many bytes.
 const BATCH_BYTES_PER_MS: usize = 4 * 1024;
 /// Time after which the silent leader of a log is asked again, in milliseconds.
 const LOG_LEADER_MS: u64 = 250;
-/// The same for a write whose client did not ask for retries by giving an id.
+/// Like `LOG_LEADER_MS`, for a write whose client did not ask for retries by giving an id.
 const LOG_LEADER_WITHOUT_ID_MS: u64 = 500;
-/// The same for a script, and for bulk work, which must not unseat a leader whose disk is slow. It
-/// outlasts any script, which so never runs on a second node meanwhile.
+/// Like `LOG_LEADER_MS`, for a script, and for bulk work, which must not unseat a leader whose disk
+/// is slow. This wait outlasts any script, so a script that is still running is never started on a
+/// second node.
 const LOG_LEADER_OF_SCRIPT_MS: u64 = 1_500;
 /// The longest pause before a search asks for clocks again, in milliseconds.
 const SEARCH_RESEND_MS_MAX: u64 = 500;
@@ -33,7 +34,7 @@ pub(crate) enum Patience<'a> {
     /// The read of a key, until the replica has timed out.
     Read(NodeId),
     Write(NodeId),
-    /// A forwarded write of so many bytes.
+    /// A forwarded write of this many bytes.
     Forward(NodeId, usize),
     /// The leader of a log, without the distance to the replicas.
     LogLeader(&'a Job),
@@ -44,7 +45,8 @@ pub(crate) enum Patience<'a> {
     /// Any replica that a request at this level may ask.
     AnyReplica(Demand),
     AllOf(&'a [NodeId]),
-    /// Holders behind relays. It ends early enough before the deadline to send the write again.
+    /// Holders behind relays. The wait ends early enough before the deadline to send the write
+    /// again.
     Relays {
         holders: &'a [NodeId],
         deadline: Mono,
@@ -62,7 +64,7 @@ pub(crate) enum Patience<'a> {
     SearchClocks {
         timeout_ms: u64,
     },
-    /// So many milliseconds, such as a pause before replicas that were not ready are asked again.
+    /// This many milliseconds, such as a pause before replicas that were not ready are asked again.
     Fixed(u64),
     /// A node that no other can replace.
     UntilDeadline,

@@ -8,7 +8,8 @@ use crate::time::Mono;
 const PAUSE_MS_MAX: u64 = SPANNING_TIMEOUT_MS / 4;
 const POLL_MS: u64 = 10;
 
-/// The time in which a coordinator begins none. At least as long a time follows without a pause.
+/// A period in which a coordinator begins no transaction across partitions. The gap before the next
+/// pause is at least as long as this pause.
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     start: Mono,

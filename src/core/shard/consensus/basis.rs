@@ -1,7 +1,7 @@
 //! The versions on which a leader has evaluated a round, and how another replica checks them.
 //!
-//! Of three replicas, the leader and any other are a majority. So if that one has nothing to add to
-//! what the leader read, a majority read would have given the same result.
+//! Of three replicas, the leader and any other are a majority. So if the other replica has nothing
+//! to add to what the leader read, a majority read would have given the same result.
 
 use super::env::Env;
 use crate::causality::{ActorExt, Object};

@@ -2,7 +2,7 @@
 //!
 //! The first reachable replica of a partition with pages sends the requests. Collections whose
 //! heads it has seen go are freed at once, in many partitions at a time. A slow sweep of each
-//! directory finds what that misses, as after a restart or a trim. It comes soon after the
+//! directory finds what that misses, as after a restart or a trim. A sweep comes soon after the
 //! partition has changed, and then ever more rarely: a write may reach the leader only later.
 
 use std::collections::BTreeMap;
@@ -18,10 +18,11 @@ use crate::shard::protocol::{PAGE_BUCKET, Seq};
 use crate::shard::replica::partition::dropped::DroppedHeads;
 use crate::time::Mono;
 
-/// Time between two looks at the partitions, and the same while heads go, in milliseconds.
+/// The time between two surveys of the partitions, in milliseconds: normally, and while the heads
+/// of collections are being dropped.
 const SURVEY_MS: u64 = 1_000;
 const BUSY_SURVEY_MS: u64 = 100;
-/// The same while writes may be waiting for the space.
+/// The time between two surveys while writes may be waiting for the space.
 const URGENT_SURVEY_MS: u64 = 20;
 /// How long after the last dropped head further ones are expected, in milliseconds.
 const BUSY_MS: u64 = 1_000;

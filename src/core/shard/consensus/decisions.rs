@@ -17,7 +17,7 @@ const WAIT_MS: u64 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct HeldDecisions {
     held: Vec<(NodeId, Message)>,
-    /// When they leave at the latest; `None` if there are none.
+    /// When the held decisions are sent at the latest; `None` if there are none.
     pub(crate) deadline: Option<Mono>,
 }
 

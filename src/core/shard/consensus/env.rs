@@ -32,7 +32,7 @@ pub(super) struct Env<'a, 'b> {
     pub(super) page_cache: &'a mut PageCache,
     /// Bytes of the result records that the shard's other logs keep in memory.
     pub(super) other_result_bytes: usize,
-    /// The same for the results that exist only in memory.
+    /// Bytes of the other logs' results that exist only in memory.
     pub(super) other_recent_bytes: usize,
     pub(super) page_bytes: usize,
     pub(super) partition: PartitionId,
@@ -42,7 +42,8 @@ pub(super) struct Env<'a, 'b> {
     pub(super) is_stalled: bool,
 }
 
-/// Whether an entry writes pages. A large one has them after its keys, but for a rollback marker.
+/// Whether an entry writes pages. A large entry has its pages after its keys, except for a rollback
+/// marker.
 fn has_pages(entry: &LogEntry) -> bool {
     let is_small = entry.items.len() <= BATCH_KEYS_MAX;
     let buckets = entry.items.iter().rev().map(|item| item.key.bucket);
@@ -175,7 +176,7 @@ impl Env<'_, '_> {
         is_finished
     }
 
-    /// The same, but leaves it to the caller to put the records in this step.
+    /// Like `apply`, but leaves it to the caller to put the records in this step.
     pub(super) fn merge(&mut self, entry: &LogEntry) -> (Records, bool) {
         let is_in_order = self.has_applied(entry.head.before)
             && self.owned().undo.is_whole_before(entry.head.last);

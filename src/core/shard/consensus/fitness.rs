@@ -12,7 +12,7 @@ use crate::time::Mono;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unfit {
     Stopping,
-    /// Its disk or its memory is full.
+    /// The node's disk or memory is full.
     Full,
     /// A put of this time is still not durable, or no read has finished since.
     Stalled(Mono),

@@ -54,7 +54,7 @@ pub struct ShownRound {
 }
 
 impl ShownRound {
-    /// Those in a message that read or write a key with this prefix.
+    /// The rounds in a message that read or write a key with this prefix.
     pub fn all_in(message: &Message, prefix: &[u8]) -> Vec<Self> {
         let Message::Consensus(envelope) = message.unfenced().1 else { return Vec::new() };
         let append = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
@@ -77,7 +77,7 @@ impl ShownRound {
         rounds
     }
 
-    /// Those that give `key` a value, in a record of that key, of the ledger, or of a vote.
+    /// The rounds that give `key` a value, in a record of that key, of the ledger, or of a vote.
     pub fn stored_in(record: &Record, key: &Key) -> Vec<Self> {
         let mut ids = Vec::new();
         let mut add = |stored: &Key, object: &Object| {

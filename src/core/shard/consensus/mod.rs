@@ -46,8 +46,8 @@
 //!
 //! # One order per key
 //!
-//! Plain writes bypass the log. In a bucket with the view `winner`, six rules still order them
-//! with it:
+//! Plain writes bypass the log. In a bucket with the view `winner`, six rules still order them with
+//! the log's writes:
 //!
 //! 1. Whatever depends on the old value uses the log.
 //! 2. The leader checks its copy against a majority, so it sees every plain write that was
@@ -145,7 +145,7 @@ pub(crate) struct Consensus {
     damaged: Vec<Token>,
     /// Bytes of the result records in memory, without those of the log that is running.
     result_bytes: usize,
-    /// The same for the results that exist only in memory.
+    /// Like `result_bytes`, for the results that exist only in memory.
     recent_bytes: usize,
     next_eviction: Option<Mono>,
     pub(crate) snapshots: Snapshots,
@@ -195,8 +195,9 @@ impl Consensus {
         self.due.is_empty() && !self.logs.values().any(|log| log.is_handing_off())
     }
 
-    /// Whether some log has an entry with writes to a bucket that are not applied here. It is
-    /// nudged, because an entry whose leader has gone stays undecided until another one leads.
+    /// Whether some log has an entry with writes to a bucket that are not applied here. Such a log
+    /// is nudged, because an entry whose leader has gone stays undecided until another replica
+    /// leads.
     pub(crate) fn finish_writes_to(&mut self, cx: &mut Context<'_>, bucket: BucketId) -> bool {
         let mut has_writes = false;
         for (id, log) in self.logs.iter() {
@@ -402,7 +403,7 @@ impl Consensus {
             log.held_reads.since().map(|_| log.held_reads.release(env.owned(), env.now()));
         env.is_stalled |= log.held_reads.since().is_some();
         let replication = quorums.has_primary.then(|| log.replication(&env));
-        // A locked key is released without a word, so a stalled log also polls.
+        // Nothing wakes a log when a locked key is released, so a stalled log also polls.
         let poll = env.is_stalled.then(|| env.now().plus_ms(POLL_MS));
         if poll.is_some() {
             self.stalled.insert(partition);

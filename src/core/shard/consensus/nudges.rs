@@ -19,7 +19,7 @@ const RUNNING_MAX: usize = 32;
 pub(crate) struct Nudges {
     queue: VecDeque<PartitionId>,
     queued: BTreeSet<PartitionId>,
-    /// Those of them that a coordinator asked for, whatever the local replica needs.
+    /// The queued partitions that a coordinator asked for, whatever the local replica needs.
     unconditional: BTreeSet<PartitionId>,
     running: usize,
 }

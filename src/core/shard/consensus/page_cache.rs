@@ -1,8 +1,9 @@
 //! The decoded pages that the leaders of one shard keep between rounds.
 //!
 //! The pages of a partition are those after one entry of its log, within one ballot. A round uses
-//! them only if it follows exactly that entry, and then adds its own writes. So the pages go after
-//! a withdrawn offer, a rollback or another leader's entry, although none of these tells the cache.
+//! them only if it follows exactly that entry, and then adds its own writes. So the pages are
+//! dropped after a withdrawn offer, a rollback or another leader's entry, although none of these
+//! tells the cache.
 //!
 //! Pages are evicted by the CLOCK algorithm, and only between rounds, because the patches of a
 //! round are computed from the pages that it has read.
@@ -28,7 +29,8 @@ type Name = (PartitionId, PageId);
 #[derive(Debug, Default)]
 pub(crate) struct PageCache {
     pages: BTreeMap<Name, CachedPage>,
-    /// The partitions that may have pages here. `None` = a round is changing them.
+    /// The partitions that may have pages here. The position is `None` while a round is changing
+    /// the pages.
     positions: BTreeMap<PartitionId, Option<Position>>,
     /// Where eviction goes on.
     hand: Option<Name>,
@@ -49,7 +51,7 @@ pub(super) struct CachedPage {
     pub(super) page: StoredPage,
     /// The patch that is stored beside the page, and is applied to it here; empty if there is none.
     pub(super) patch: Bytes,
-    /// Whether it was used again since it came, or since the hand last passed it.
+    /// Whether the page was used again since it was cached, or since the hand last passed it.
     is_used: bool,
 }
 
@@ -64,7 +66,8 @@ impl PageCache {
         }
     }
 
-    /// `position` is that after the round's entry, if it has one.
+    /// Ends a round, and evicts pages until the cache fits. `position` is the log's position after
+    /// the round's entry, if the round has one.
     pub(super) fn end_round(&mut self, partition: PartitionId, position: Position) {
         if let Some(known) = self.positions.get_mut(&partition) {
             *known = Some(position);

@@ -21,7 +21,7 @@ use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::{PAGE_BUCKET, spread};
 use crate::shard::replica::is_in_index;
 
-/// The most that a leader keeps of the pages that its requests have loaded.
+/// The most bytes that a leader keeps of the pages that its requests have loaded.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
 
 /// Pages by their ids; `None` is one that does not exist.
@@ -34,7 +34,7 @@ pub(super) struct ColdPages {
     loaded: Pages,
     /// The bytes that were loaded.
     pub(super) bytes: usize,
-    /// Whether it waits for the repair of a corrupt page.
+    /// Whether the request waits for the repair of a corrupt page.
     pub(super) awaits_repair: bool,
 }
 
@@ -87,7 +87,8 @@ impl ColdPages {
         }
     }
 
-    /// Keeps a few pages that a request has loaded. Once they are too many, it starts again.
+    /// Keeps a few pages that a request has loaded. Drops all kept pages once they exceed
+    /// `KEPT_BYTES_MAX`.
     pub(super) fn keep(&mut self, request: &Self) {
         if (1..=KEPT_BYTES_MAX).contains(&request.bytes) {
             self.share(request);
@@ -97,7 +98,7 @@ impl ColdPages {
         }
     }
 
-    /// Takes the pages that another has loaded.
+    /// Takes the pages that `other` has loaded.
     pub(super) fn share(&mut self, other: &Self) {
         for (id, page) in &other.loaded {
             self.wanted.remove(id);

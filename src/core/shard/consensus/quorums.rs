@@ -30,11 +30,11 @@
 //!
 //! # Availability
 //!
-//! There is no way back from a joint ballot, because the change may already have moved. So it waits
-//! for every new owner, even if the owners that stay are a majority of the target: the failure of
-//! one of those would stop the log until the copy ends. It does not wait for every old owner, or a
-//! dead one could never be removed. If both sets have at least three replicas, one failure thus
-//! leaves a quorum in every stage.
+//! There is no way back from a joint ballot, because the change may already have moved. So the
+//! leader first waits for every new owner, even if the owners that stay are a majority of the
+//! target: the failure of one of those would stop the log until the copy ends. It does not wait for
+//! every old owner, or a dead one could never be removed. If both sets have at least three
+//! replicas, one failure thus leaves a quorum in every stage.
 
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
@@ -179,7 +179,7 @@ impl<'a> Quorums<'a> {
         self.target.is_some_and(|target| Quorum::majority(target).is_met(holds))
     }
 
-    /// The same, and also for a majority in each of its sites.
+    /// Like `is_target_majority`, but also needs a majority in each site of the new replica set.
     pub(super) fn covers_target_sites(
         &self,
         view: &ShardView,

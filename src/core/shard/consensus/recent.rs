@@ -7,8 +7,8 @@
 //! records how new its ids may have been, and answers their retries as unknown.
 //!
 //! Only first attempts that wrote something are kept here. The result of a retry is a record
-//! (`results.rs`), because it must stop a first attempt that arrives much later. So is that of a
-//! delete at `local`, which two replicas may submit without knowing of each other.
+//! (`results.rs`), because it must stop a first attempt that arrives much later. So is the result
+//! of a delete at `local`, which two replicas may submit without knowing of each other.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -30,7 +30,7 @@ const OVERHEAD_BYTES: usize = 96;
 /// The entries for which an idle log keeps room.
 const IDLE_CAPACITY: usize = 4;
 
-/// The key of the item that carries them.
+/// The key of the item that carries an entry's results.
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), RESULT_BUCKET, Bytes::new()));
 
 /// The encoded replies of one entry, by request id.

@@ -99,7 +99,8 @@ pub(super) struct ResultCache {
 struct Cached {
     result_keys: Vec<ResultKey>,
     bytes: usize,
-    /// When it was loaded. Its age is measured from there, so that no wall clock can shorten it.
+    /// When the record was loaded. Its age is measured from there, so that no wall clock can
+    /// shorten it.
     since: Mono,
 }
 
@@ -114,7 +115,7 @@ pub(super) struct RoundResults<'a> {
     unix_ms: u64,
     /// The results for the entry's record.
     fresh: Results,
-    /// Those that only travel with the entry.
+    /// The results that travel with the entry and get no record.
     carried: recent::Replies,
 }
 
@@ -256,7 +257,7 @@ impl ResultCache {
         all.map(|((_, token), result)| (*token, result))
     }
 
-    /// Records are spread over the tokens of their partition, but for the first one.
+    /// Records are spread over the tokens of their partition, except its first token.
     fn key(&self, env: &Env<'_, '_>, number: u64) -> Key {
         let (first, last) = env.tokens();
         let token = Token(first.0 + 1 + fold(self.actor.0, number) % (last.0 - first.0));
@@ -278,7 +279,7 @@ impl<'a> RoundResults<'a> {
         Self { cache, recent, head, uses_recent, unix_ms, fresh, carried }
     }
 
-    /// Whether it needs no entry of its own.
+    /// Whether these results need no entry of their own.
     pub(super) fn is_empty(&self) -> bool {
         self.fresh.is_empty()
     }

@@ -19,9 +19,9 @@ pub(super) struct Timers<Id>(BTreeMap<Mono, Vec<Id>>);
 #[derive(Debug, Default)]
 pub(super) struct Alarm {
     due: Option<Mono>,
-    /// The timer that it has joined, which is not later than `due`.
+    /// The timer that the alarm has joined, which is not later than `due`.
     timer: Option<Mono>,
-    /// Whether it has found other alarms there.
+    /// Whether the alarm found other alarms on that timer.
     is_shared: bool,
 }
 

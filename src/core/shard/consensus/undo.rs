@@ -15,7 +15,8 @@ use crate::shard::replication::undo::{
 const SEARCHED_MAX: u64 = 1 << 26;
 
 impl Env<'_, '_> {
-    /// Voids the undo log if the trees are the state after a decided entry, whose last dot this is.
+    /// Voids the undo log if the trees are the state after the decided entry whose last dot is
+    /// `decided`.
     #[inline]
     pub(crate) fn check_trees(&mut self, decided: Dot) {
         let newest = match self.owned().undo.state {
@@ -89,7 +90,7 @@ impl Env<'_, '_> {
         true
     }
 
-    /// `None` is the record that voids the rest.
+    /// Reads an undo record. `None` stands for the empty record that voids all below it.
     pub(crate) fn read_undo(&mut self, number: u64) -> Fetch<Option<Undo>> {
         let key = undo_key(self.cx, self.partition, number);
         match self.cx.loader.get(self.cx.table, &key, Reader::Consensus).0 {

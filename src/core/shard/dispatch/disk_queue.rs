@@ -21,11 +21,11 @@ use crate::shard::protocol::{Message, Payload, Ticket, bytes_of, remaining_ms_fl
 use crate::shard::replica::Condition;
 use crate::time::Mono;
 
-/// Writes wait above so many undurable bytes. The rest is left for the consensus logs.
+/// Writes wait above this many undurable bytes. The rest is left for the consensus logs.
 const UNDURABLE_BYTES: usize = UNDURABLE_BYTES_MAX / 4 * 3;
 /// This queue takes at most 1/`MEMORY_SHARE` of the shard's budget.
 const MEMORY_SHARE: usize = 4;
-/// It may take so many bytes, however small that budget is.
+/// The queue may take this many bytes, however small that budget is.
 const BYTES_MIN: usize = 1024 * 1024;
 /// Links pause once 1/`PAUSE_SHARE` of the queue is used.
 const PAUSE_SHARE: usize = 4;

@@ -72,7 +72,7 @@ pub struct ShardConfig {
     pub seed: u64,
     /// The node's anti-entropy settings.
     pub sync: SyncConfig,
-    /// The state recovered from the log.
+    /// The state recovered from the WAL.
     pub recovered: Recovered,
     /// The limit on hint size for the whole node, in bytes.
     pub hint_bytes: HintBytes,
@@ -256,7 +256,7 @@ impl Shard {
         self.features.batch_logs.len()
     }
 
-    /// Its counts of transactions across partitions since startup.
+    /// This shard's counts of transactions across partitions since startup.
     pub fn spanning_counts(&self) -> SpanningCounts {
         self.shared.spanning
     }
@@ -354,20 +354,20 @@ impl Shard {
         self.features.anti_entropy.take_site_lags()
     }
 
-    /// Names what the log has lost, so that one loss causes one rebuild. Call it before the first
+    /// Names what the WAL has lost, so that one loss causes one rebuild. Call it before the first
     /// step.
     pub fn set_loss_fingerprint(&mut self, loss: Option<u64>) {
         self.features.ownership.rebuilds.loss = loss;
     }
 
     /// Gives the shard its part of the disk's reserve for catch-ups, which depends on the size of
-    /// the log's segments.
+    /// the WAL's segments.
     pub fn set_segment_bytes(&mut self, bytes: u64) {
         let share = bytes / CATCH_UP_SEGMENT_SHARE / u64::from(self.shared.partitions.shards());
         self.shared.health.reserve_bytes = usize::try_from(share).unwrap_or(usize::MAX);
     }
 
-    /// Selects the keyspace events that it publishes. Call it before the first step.
+    /// Selects the keyspace events that this shard publishes. Call it before the first step.
     pub fn set_keyspace_events(&mut self, flags: EventFlags) {
         let (partitions, observers) = (&mut self.shared.partitions, &mut self.features.observers);
         observers.notifier = Notifier::new(flags, partitions.expiring.expiries());
@@ -386,7 +386,7 @@ impl Shard {
         self.features.observers.journal.bytes_max = bytes;
     }
 
-    /// Makes the shard evict as soon as it has more than so many evictable keys.
+    /// Makes the shard evict as soon as it has more than `keys` evictable keys.
     pub fn set_evictable_keys_max(&mut self, keys: Option<u64>) {
         self.features.evictor.keys_max = keys;
     }
@@ -428,7 +428,7 @@ impl Shard {
         self.features.content_check.repairs
     }
 
-    /// Takes the keys of the latest such repair, for the simulator's oracles.
+    /// Takes the keys of the latest repair by the content check, for the simulator's oracles.
     pub fn take_repaired_keys(&mut self) -> Vec<Key> {
         mem::take(&mut self.features.content_check.last_repaired)
     }

@@ -15,8 +15,9 @@ pub const HINT_BUCKET: BucketId = BucketId(u32::MAX - 2);
 /// The bucket that stores fenced request ids. Clients cannot name it, and it is never replicated.
 pub const REFUSED_BUCKET: BucketId = BucketId(u32::MAX - 1);
 
-/// A tombstone in this bucket deletes every older record at its token, except hints. That takes no
-/// name, which a corrupt record has lost. The intact records there must have been deleted before.
+/// A tombstone in this bucket deletes every older record at its token, except hints. It needs no
+/// key name, so it can delete a corrupt record whose name is lost. The intact records at that token
+/// must be deleted first.
 pub const TOKEN_TOMBSTONE_BUCKET: BucketId = BucketId(u32::MAX - 3);
 
 /// The bucket of acceptor records. No client can name it, and replicas never compare it.
@@ -34,13 +35,13 @@ pub const UNDO_BUCKET: BucketId = BucketId(u32::MAX - 20);
 /// The bucket of ledgers and large intents. It is replicated, and no client can name it.
 pub const LEDGER_BUCKET: BucketId = BucketId(u32::MAX - 23);
 
-/// Spreads keys over the tokens of a partition, but for the first one.
+/// Spreads keys over the tokens of a partition, except its first token.
 pub(crate) fn spread((first, last): (Token, Token), key: Key) -> Key {
     Key { token: Token(first.0 + 1 + key.token.0 % (last.0 - first.0)), ..key }
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    // Most are short, and then take one allocation of the right size.
+    // Most encodings are short, and take one allocation of the right size.
     if let Ok(short) = postcard::to_slice(value, &mut [0; 192]) {
         return Bytes::copy_from_slice(short);
     }

@@ -22,7 +22,8 @@ pub(crate) enum Envelope {
     Answer { call: CallId, outcomes: Vec<(PartitionId, Result<Progress, Refusal>)> },
     /// A key that a waiting request follows has changed.
     Wake { call: CallId },
-    /// Somebody watches, so the node should keep its journals; `None` reaches all of its shards.
+    /// A consumer is following the feed, so the node should keep its journals; `None` reaches all
+    /// of its shards.
     Keep(Option<ShardId>),
     /// A backup waits for the events that the sender's clock lacks. Sent from feature level 5 on.
     Repair(PartitionId, PartitionClock),
@@ -52,11 +53,11 @@ pub(crate) enum Start {
 /// Why a replica cannot continue from a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusal {
-    /// It lacks events that the consumer has seen.
+    /// The replica lacks events that the consumer has seen.
     Behind,
-    /// Its journal does not reach back to the position.
+    /// The replica's journal does not reach back to the position.
     Forgotten,
-    /// It does not serve the partition now.
+    /// The replica does not serve the partition now.
     NotServed,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct Progress {
 }
 
 impl ChangesMessage {
-    /// The call that it answers, if it is for a coordinator.
+    /// The call that this message answers, if the message is for a coordinator.
     pub(crate) fn answered_call(&self) -> Option<CallId> {
         let (Envelope::Answer { call, .. } | Envelope::Wake { call }) = self.0 else { return None };
         Some(call)
@@ -96,12 +97,12 @@ impl From<Envelope> for Message {
 /// Where a consumer is in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// The events whose keys it has been sent.
+    /// The events whose keys the consumer has been sent.
     pub(crate) reported: PartitionClock,
-    /// The events that the states sent to it may reflect, if those are more.
+    /// The events that the states sent to the consumer may reflect, if they go beyond `reported`.
     pub(crate) seen: Option<PartitionClock>,
     pub(crate) bookmark: Bookmark,
-    /// Where its snapshot goes on, if one is under way.
+    /// The token at which the consumer's snapshot continues, if one is under way.
     pub(crate) scan: Option<Token>,
 }
 

@@ -17,7 +17,7 @@ pub struct ChunkRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Selection {
-    /// In ascending order.
+    /// The chunks with these numbers, in ascending order.
     Listed(Vec<u16>),
     Range {
         from: u16,

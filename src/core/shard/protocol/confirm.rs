@@ -15,7 +15,7 @@ pub struct Confirmation {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// For the shard of this partition.
+    /// A request, routed to the shard that owns this partition.
     Ask(PartitionId, Vec<Versions>),
     /// Whether the replica has the same versions of each key, and how many shards its node has.
     Answer(Vec<bool>, u16),

@@ -17,8 +17,8 @@ use crate::redis::eval::relocation;
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Ballot {
-    /// The quorums that it uses (see `consensus/quorums.rs`). A leader with an outdated ring cannot
-    /// outbid one with a newer ring.
+    /// The quorums that the ballot uses (see `consensus/quorums.rs`). A leader with an outdated
+    /// ring cannot outbid one with a newer ring.
     pub(crate) epoch: u64,
     /// The term.
     pub(crate) round: u64,
@@ -30,9 +30,9 @@ pub(crate) struct Ballot {
 /// The identity of a proposed value. It stays the same when a later leader proposes it again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryId {
-    /// The ballot in which it was first proposed.
+    /// The ballot in which the entry was first proposed.
     pub(crate) ballot: Ballot,
-    /// Its position in the log. The position of a withdrawn entry is skipped.
+    /// The entry's position in the log. The position of a withdrawn entry is skipped.
     pub(crate) index: u64,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct EntryId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) id: EntryId,
-    /// The entry before it, which was decided before this one was proposed.
+    /// The previous entry, which was decided before this one was proposed.
     pub(crate) parent: Option<EntryId>,
     /// The last dot of the earlier entries; its number is 0 if they have none.
     pub(crate) before: Dot,
@@ -66,10 +66,10 @@ pub(crate) struct Window {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogEntry {
     pub(crate) head: Head,
-    /// One item for each key that it writes, and perhaps one for its results
+    /// One item for each key that the entry writes, and perhaps one for its results
     /// (`consensus/recent.rs`).
     pub(crate) items: Vec<ReplicaItem>,
-    /// Whether it stores new values, which a full disk refuses.
+    /// Whether the entry stores new values, which a full disk refuses.
     pub(crate) adds: bool,
 }
 
@@ -92,9 +92,10 @@ pub(crate) enum Body {
     Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Job },
     /// The answer to a `Submit`.
     Done { call: CallId, result: Done },
-    /// A pre-vote: would the receiver support an election? `position` is how far the sender is.
+    /// A pre-vote: would the receiver support an election? `position` is the sender's position in
+    /// the log.
     Poll { position: Dot },
-    /// It would.
+    /// The answer to a `Poll`: the sender would support an election.
     Support,
     /// Paxos phase 1a.
     Prepare { ballot: Ballot },
@@ -111,7 +112,7 @@ pub(crate) enum Body {
     /// The leader of this ballot has stepped down in favour of `successor`. Sent from feature
     /// level 3 on.
     HandOff { ballot: Ballot, successor: NodeId },
-    /// A `Progress` of a replica whose disk has only so many bytes of headroom. Sent from feature
+    /// A `Progress` of a replica whose disk has only this many bytes of headroom. Sent from feature
     /// level 3 on.
     ProgressWithHeadroom(Progress, usize),
     /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
@@ -119,7 +120,8 @@ pub(crate) enum Body {
     /// The answer to an `AskRingEpoch`.
     RingEpoch(u32),
     /// An `Append` of a round that was evaluated without a majority read. Its entry is accepted
-    /// only if the receiver agrees with what was read. From here on, feature level 4 is needed.
+    /// only if the receiver agrees with what was read. This variant and the following ones need
+    /// feature level 4.
     Offer(Append, Arc<Basis>),
     /// Whether the receiver of an `Offer` agrees. A vote says so too, and is sent instead.
     Verdict { ballot: Ballot, serial: u64, agrees: bool },
@@ -131,8 +133,8 @@ pub(crate) enum Body {
     Survivor(Box<Survivor>),
     /// The leader of this ballot runs a large script, and may be silent for seconds.
     Busy(Ballot),
-    /// An `Append` or an `Offer` without the values that the receiver should have. From here on,
-    /// feature level 5 is needed.
+    /// An `Append` or an `Offer` without the values that the receiver should have. This variant and
+    /// the following ones need feature level 5.
     Abridged(Box<Abridged>),
     /// The receiver of an `Abridged` lacks one of those values.
     NeedsValues,
@@ -145,7 +147,7 @@ pub(crate) enum Body {
     Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Job },
 }
 
-/// Names the guard of a round. That of a later round is greater.
+/// Names the guard of a round. A later round has a greater id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct GuardId {
     pub(crate) ballot: Ballot,
@@ -156,14 +158,14 @@ pub(crate) struct GuardId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Abridged {
     pub(crate) append: Append,
-    /// Set if it is an offer.
+    /// Set if the broadcast is an offer.
     pub(crate) basis: Option<Arc<Basis>>,
     pub(crate) omitted: Vec<OmittedValue>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OmittedValue {
-    /// Its position among the items of the entry, and among the siblings of that item.
+    /// The value's position among the items of the entry, and among the siblings of that item.
     pub(crate) item: usize,
     pub(crate) sibling: usize,
     /// The version of the same key that has the payload, and the payload's CRC-32C.
@@ -218,11 +220,12 @@ pub(crate) struct Registration {
     /// How long the registration is of use, in milliseconds.
     pub(crate) lease_ms: u32,
     pub(crate) tokens: Vec<Token>,
-    /// Whether it reads a stream, and so is woken by every write.
+    /// Whether the client reads a stream, and so is woken by every write.
     pub(crate) is_reader: bool,
-    /// Whether it is served in the order of `since` when several clients are woken.
+    /// Whether the client is served in the order of `since` when several clients are woken.
     pub(crate) is_ordered: bool,
-    /// A hash of the name of its consumer group. The leader takes that from the command.
+    /// A hash of the name of the client's consumer group. The leader takes the name from the
+    /// command.
     #[serde(skip)]
     pub(crate) group: Option<u64>,
 }
@@ -238,7 +241,7 @@ pub(crate) enum Done {
     Elsewhere(Option<NodeId>),
     /// This attempt was proposed, and may yet be decided.
     Unknown,
-    /// It is a large script, and its answer follows later. Sent from feature level 4 on.
+    /// The request is a large script, and its answer follows later. Sent from feature level 4 on.
     Prolonged,
     /// This attempt was not applied, because the receiver lacks one of its scripts (`scripts.rs`).
     /// Sent from feature level 5 on.
@@ -253,11 +256,12 @@ pub(crate) struct Append {
     /// The newest entry.
     pub(crate) head: Head,
     pub(crate) phase: Phase,
-    /// Its writes, if the receiver is to accept it.
+    /// The entry with its writes, if the receiver is to accept it.
     pub(crate) entry: Option<Arc<LogEntry>>,
     /// Whether to accept on a full disk, because no quorum has room.
     pub(crate) must_accept: bool,
-    /// The tickets of replicas without a vote that were known before this ballot began.
+    /// The tickets that the leader had seen before this ballot began, from replicas that lost their
+    /// acceptor records. Those replicas may vote again.
     pub(crate) readmitted: Vec<u64>,
     /// Whether a majority of the new replica set of a ring change holds the log.
     pub(crate) is_handed_over: bool,
@@ -270,9 +274,9 @@ pub(crate) struct Append {
 /// How far the leader is with its newest entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
-    /// It is the first entry of the ballot, and not decided yet.
+    /// The entry is the first of its ballot, and not decided yet.
     Establishing,
-    /// It is a later entry, and not decided yet.
+    /// The entry follows the first of its ballot, and is not decided yet.
     Proposed,
     Decided,
 }
@@ -297,11 +301,12 @@ pub(crate) struct Progress {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum VoterStatus {
     Voter,
-    /// It lost its acceptor record. A ballot that begins after this ticket was seen readmits it.
+    /// The replica lost its acceptor record. A ballot that begins after this ticket was seen
+    /// readmits it.
     Lost {
         ticket: u64,
     },
-    /// It is starting or being rebuilt.
+    /// The replica is starting or being rebuilt.
     #[default]
     NotReady,
 }
@@ -315,13 +320,13 @@ impl Ballot {
 }
 
 impl Envelope {
-    /// It allocates first, so that the compiler writes only the fields of this kind of body.
+    /// Allocates the box first, so that the compiler writes only the fields of this kind of body.
     #[inline]
     pub(crate) fn boxed(partition: PartitionId, body: Body) -> Box<Self> {
         Box::write(Box::new_uninit(), Self { partition, body })
     }
 
-    /// The shard that it is for.
+    /// The shard that this message is for.
     pub(crate) fn route(&self) -> Route {
         if let Body::Done { call, .. } = &self.body {
             Route::Shard(call.shard())
@@ -371,7 +376,7 @@ impl Append {
 }
 
 impl LogEntry {
-    /// Whether it writes any key.
+    /// Whether the entry writes any key.
     pub(crate) fn has_events(&self) -> bool {
         self.items.iter().any(|item| !item.dots.is_empty())
     }
@@ -379,14 +384,14 @@ impl LogEntry {
     /// A replica writes an entry twice: as its vote, and when it applies it.
     pub(crate) const WRITES: usize = 2;
 
-    /// Whether a replica can store it within so many bytes of headroom.
+    /// Whether a replica can store the entry within `headroom` bytes.
     pub(crate) fn fits(&self, headroom: usize) -> bool {
         Self::WRITES * self.bytes() <= headroom
     }
 
-    /// The same decided entry without its writes. It counts them among those of the earlier
-    /// entries, so a leader that recovers it, and every replica that accepts it, must have applied
-    /// them.
+    /// A copy of this decided entry without its writes. The copy counts them as writes of earlier
+    /// entries, so a leader that recovers the copy, and every replica that accepts it, must have
+    /// applied them.
     pub(crate) fn without_values(&self) -> Self {
         Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
     }
@@ -398,13 +403,14 @@ impl LogEntry {
 }
 
 impl Job {
-    /// A job that is no client's command.
+    /// A job that does not come from a client.
     pub(crate) fn internal(task: Task, copies: u8) -> Self {
         let copies = Copies::Any(copies);
         Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
     }
 
-    /// Whether its id was made by a node, and so is not sent again after the request's deadline.
+    /// Whether the job's id was made by a node, and so is not sent again after the request's
+    /// deadline.
     pub(crate) fn has_node_id(&self) -> bool {
         self.id.is_some_and(|id| !id.is_given())
     }
@@ -430,7 +436,8 @@ impl Task {
         matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
     }
 
-    /// Whether it is a step of a copy or of the collector, which may read many pages from disk.
+    /// Whether the task is a step of a copy or of the collector, which may read many pages from
+    /// disk.
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
             || matches!(self, Self::Run(Command::Transaction(it)) if relocation::of(it).is_some())
@@ -450,7 +457,7 @@ impl Task {
         if let Self::Step(step) = self { Some(step) } else { None }
     }
 
-    /// The keys that are read before it is evaluated.
+    /// The keys that are read before the task is evaluated.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         let others = if let Self::Sweep(sweep) = self {
             &sweep.keys[..]
@@ -485,7 +492,7 @@ pub(crate) fn payload_bytes(object: &Object) -> usize {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Basis {
-    /// The first broadcast that carries it.
+    /// The first broadcast that carries this basis.
     pub(crate) serial: u64,
     pub(crate) keys: Vec<KeyBasis>,
 }
@@ -515,9 +522,9 @@ impl KeyBasis {
 /// One request of the collector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sweep {
-    /// Where in the directory it starts.
+    /// The position in the page directory at which the sweep starts.
     pub(crate) from: Bytes,
-    /// The keys to check. Without any, the leader looks up the owners from there on.
+    /// The keys to check. Without any, the leader looks up the owners starting at `from`.
     pub(crate) keys: Vec<Key>,
 }
 
@@ -528,6 +535,6 @@ pub(crate) struct Survivor {
     /// The last position at which its trees were whole, and whether they still are.
     pub(crate) whole: (Dot, bool),
     pub(crate) has_pages: bool,
-    /// It cannot catch up.
+    /// Whether the survivor is full, and so cannot catch up.
     pub(crate) is_full: bool,
 }

@@ -13,7 +13,8 @@ use crate::legacy::consistency::{EACH, LOCAL};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "u8", into = "u8")]
 pub(crate) enum Copies {
-    /// So many, whatever their sites. With 0 it is enough that a majority has accepted the entry.
+    /// This many replicas, whatever their sites. With 0 it is enough that a majority has accepted
+    /// the entry.
     Any(u8),
     Local,
     Each,

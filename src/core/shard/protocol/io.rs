@@ -63,8 +63,8 @@ pub enum Input {
         /// The digest of each partition.
         digests: Arc<[(PartitionId, u64)]>,
     },
-    /// The members that report a full or hung disk or a stuck shard, including this node. Only the
-    /// reason for a delayed conversion depends on it.
+    /// The members that report a full or hung disk or a stuck shard, including this node. They are
+    /// used only to explain why a conversion is delayed.
     Sick(BTreeSet<NodeId>),
 }
 
@@ -114,7 +114,7 @@ pub struct Output {
     /// Bucket changes for the control plane to commit to the layout, each with its client's timeout
     /// in milliseconds.
     pub changes: Vec<(BucketChange, u32)>,
-    /// The same for changes with search settings.
+    /// Like `changes`, for bucket changes with search settings.
     pub index_changes: Vec<(Definition, u32)>,
 }
 
@@ -149,7 +149,7 @@ pub(crate) enum Origin {
     Peer { node: NodeId, call: CallId },
 }
 
-/// The state that a shard recovers from the log at startup.
+/// The state that a shard recovers from the WAL at startup.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// The clock of every partition that had records, folded from their dots. Partitions of other
@@ -160,13 +160,13 @@ pub struct Recovered {
     pub rebuilding: bool,
     /// The highest timestamp of any record.
     pub hlc: Hlc,
-    /// The idempotency records in the newest log records, oldest first.
+    /// The idempotency records in the newest WAL records, oldest first.
     pub stamps: Vec<(Token, Stamp)>,
     /// Expiry times by token, in milliseconds since the Unix epoch.
     pub expiring: Vec<(Token, u64)>,
     /// Fenced request ids, as keys of [`REFUSED_BUCKET`](super::REFUSED_BUCKET).
     pub refused: Vec<Key>,
-    /// Whether the log still holds every request id that was ever written to it.
+    /// Whether the WAL still holds every request id that was ever written to it.
     pub is_complete: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The ledger: the record in which a partition keeps its unfinished transactions across partitions.
 //!
-//! Only the log writes it, after the keys of the same entry. Once written it stays, even if empty.
-//! The writes of a large intent are a second record in the same bucket.
+//! Only the log writes the ledger, after the keys of the same entry. Once written it stays, even if
+//! empty. The writes of a large intent are a second record in the same bucket.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,11 +27,11 @@ pub(crate) struct Intent {
     pub(crate) id: AttemptId,
     pub(crate) home: Home,
     pub(crate) coordinator: NodeId,
-    /// How long the coordinator is left to finish it, in milliseconds.
+    /// How long the coordinator has to finish the transaction, in milliseconds.
     pub(crate) patience_ms: u32,
     /// The keys that were read or written, sorted by token.
     pub(crate) locks: Vec<Lock>,
-    /// Whether it only keeps plain writes away, for the next attempt.
+    /// Whether the intent only keeps plain writes away, for the next attempt.
     pub(crate) is_placeholder: bool,
     /// The encoded writes, unless they have a record of their own.
     pub(crate) writes: Option<Bytes>,
@@ -55,12 +55,12 @@ pub(crate) struct Decision {
 pub(crate) struct LostIntent {
     pub(crate) id: AttemptId,
     pub(crate) home: PartitionId,
-    /// The first keys that it would have written.
+    /// The first keys that the intent would have written.
     pub(crate) keys: Vec<Key>,
 }
 
 impl Ledger {
-    /// Its key in the partition with this first and last token.
+    /// The ledger's key in the partition with this first and last token.
     pub(crate) fn key((first, _): (Token, Token)) -> Key {
         Key::at(Token(first.0 + 1), LEDGER_BUCKET, Bytes::new())
     }
@@ -81,7 +81,7 @@ impl Ledger {
         entry.items.iter().find(|item| Self::is_key(&item.key))
     }
 
-    /// Whether it has neither intents nor decisions.
+    /// Whether the ledger has neither intents nor decisions.
     pub fn is_settled(&self) -> bool {
         self.intents.is_empty() && self.decisions.is_empty()
     }

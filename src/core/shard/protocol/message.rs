@@ -105,16 +105,16 @@ pub enum Message {
         /// The key to read.
         key: Key,
         /// If the payloads total more than this many bytes, the replica may send a digest. 0
-        /// requests the object without payloads. From feature level 5 on, 1 requests that only if
-        /// the type and the expiry can be told without them.
+        /// requests the object without payloads. From feature level 5 on, 1 requests the object
+        /// without payloads only if the type and the expiry can be told without them.
         full_up_to: u32,
         /// Remaining timeout in milliseconds.
         left_ms: u32,
         /// The events of this partition that the reader's session has seen, if it has one.
         session: Option<Box<PartitionClock>>,
         /// For a read before a write, that write's id. A replica that has already applied the write
-        /// reports that instead of the object. Any other adds its open rounds of the log to the
-        /// context; the id 0 asks only for those.
+        /// reports that instead of the object. Any other replica adds its open consensus rounds to
+        /// the context. The id 0 asks only for those rounds.
         write: Option<RequestId>,
     },
     /// The response to `Read`.
@@ -485,14 +485,14 @@ impl Message {
         (epoch, if let Self::Settled(message) = inner { message } else { inner })
     }
 
-    /// The message of a consensus log that it carries, if any.
+    /// The consensus message inside this message, if any.
     #[inline]
     pub(crate) fn as_consensus(&self) -> Option<&Envelope> {
         let inner = if let Self::Fenced { message, .. } = self { message } else { self };
         if let Self::Consensus(envelope) = inner { Some(envelope) } else { None }
     }
 
-    /// The same by value, with the sender's ring epoch.
+    /// Like `as_consensus`, but takes ownership, and also returns the sender's ring epoch.
     #[inline]
     pub(crate) fn into_consensus(self) -> Option<(u32, Box<Envelope>)> {
         if let Self::Consensus(envelope) = self {
@@ -562,7 +562,7 @@ impl Message {
         }
     }
 
-    /// Whether it is a broadcast with messages for subscribers.
+    /// Whether this is a broadcast with messages for subscribers.
     #[inline]
     pub fn is_publication(&self) -> bool {
         let Self::Forward { request, .. } = self.unfenced().1 else { return false };
@@ -621,8 +621,8 @@ impl Nack {
     pub(crate) const CORRUPT_RECORD: Self = Self::Rebuilding;
     /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
     pub(crate) const CLOCK_UNCERTAIN: Self = Self::Rebuilding;
-    /// The write is durable, but its key is locked. An acknowledgement follows when it is free.
-    /// Sent from feature level 5 on.
+    /// The write is durable, but its key is locked. An acknowledgement follows when the key is
+    /// unlocked. Sent from feature level 5 on.
     pub(crate) const LOCKED: Self = Self::Done;
 }
 

@@ -10,8 +10,8 @@ use crate::hash::PartitionId;
 /// Items for the holders of a partition in the receiver's site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
-    /// The node that sent the items across; `None` if that is the sender of this message, whose
-    /// receiver then passes it on.
+    /// The node that sent the items to this site. `None` if that node sent this message itself, in
+    /// which case the receiver passes the items on.
     pub(crate) origin: Option<NodeId>,
     pub(crate) partition: PartitionId,
     pub(crate) left_ms: u32,

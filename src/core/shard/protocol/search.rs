@@ -18,14 +18,14 @@ pub(crate) enum Envelope {
     Answer { call: CallId, answer: IndexAnswer },
     /// From this node's index: an answer to pass on.
     Relay { asker: Asker, answer: IndexAnswer },
-    /// From this node's index: it wants a page of keys.
+    /// From this node's index: a request for a page of keys.
     Page(PageRequest),
-    /// From this node's index: it wants the text of a paged collection.
+    /// From this node's index: a request for the text of a paged collection.
     Text(PartitionId, Key),
 }
 
 impl SearchMessage {
-    /// The call that it answers, if it is an answer to a coordinator.
+    /// The call that this message answers, if the message is for a coordinator.
     pub(crate) fn answered_call(&self) -> Option<CallId> {
         if let Envelope::Answer { call, .. } = self.0 { Some(call) } else { None }
     }

@@ -42,7 +42,7 @@ impl Stamp {
         u8::from(self.existed) | u8::from(self.owed) << 1
     }
 
-    /// Unpacks those two flags; `None` if unknown bits are set.
+    /// Unpacks `existed` and `in_logged_batch`; `None` if unknown bits are set.
     pub fn of_flags(flags: u8) -> Option<(bool, bool)> {
         (flags < 4).then_some((flags & 1 != 0, flags & 2 != 0))
     }

@@ -17,11 +17,11 @@ use crate::redis::notifications::KeyEvent;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) id: AttemptId,
-    /// The keys that it reads, checks or writes in this partition, each once.
+    /// The keys that the step reads, checks or writes in this partition, each once.
     pub(crate) keys: Vec<Key>,
-    /// Those of them that the client watches.
+    /// The keys among `keys` that the client watches.
     pub(crate) watched: Vec<(Key, Version)>,
-    /// The client's request, if it may write. Of the reads, only the one at the home has it.
+    /// The client's request, if it may write. A read step carries it only to the home partition.
     pub(crate) request: Option<RequestName>,
     /// A blocked client. A read waits for its turn, and a successful validation registers it.
     pub(crate) registration: Option<Registration>,
@@ -30,7 +30,7 @@ pub(crate) struct Step {
     pub(crate) action: Action,
 }
 
-/// Names one attempt at a transaction. The next one begins only when this one cannot commit.
+/// Names one attempt at a transaction. The next attempt begins only when this one cannot commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct AttemptId {
     /// When the transaction began, with a random serial. The older one wins a conflict.
@@ -81,7 +81,7 @@ pub(crate) struct Permit(pub(crate) u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Home {
     pub(crate) partition: PartitionId,
-    /// Its actor, which changes if the log loses a majority of its replicas.
+    /// The log's actor, which changes if the log loses a majority of its replicas.
     pub(crate) log: Actor,
 }
 
@@ -111,7 +111,7 @@ pub(crate) enum Change {
 pub(crate) struct KeyValue {
     pub(crate) kind: Kind,
     pub(crate) payload: Bytes,
-    /// 0 = none.
+    /// The expiry time; 0 means never.
     pub(crate) expiry_ms: u64,
 }
 
@@ -125,14 +125,14 @@ pub(crate) enum Resolution {
     Lost,
 }
 
-/// What the stored result of a request is found by (`consensus::request_name`).
+/// Identifies the stored result of a request (`consensus::request_name`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestName {
     pub(crate) id: RequestId,
     /// The token of its first key.
     pub(crate) token: Token,
     pub(crate) fingerprint: u64,
-    /// Whether the client has sent it before.
+    /// Whether the client has sent the request before.
     pub(crate) is_retry: bool,
 }
 
@@ -174,7 +174,7 @@ impl Step {
         Self { id, keys, watched, request: None, registration: None, patience_ms: 0, action }
     }
 
-    /// Whether it usually needs an entry.
+    /// Whether the step usually needs a log entry.
     pub(crate) fn is_write(&self) -> bool {
         matches!(self.action, Action::Prepare { .. } | Action::Commit { .. } | Action::Resolve(_))
     }

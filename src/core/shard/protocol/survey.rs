@@ -36,9 +36,9 @@ pub(crate) enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) partition: PartitionId,
-    /// The number of events in its clock.
+    /// The number of events in the replica's clock.
     pub(crate) events: u64,
-    /// Whether it has a vote that may stand in for an acknowledged write.
+    /// Whether the replica has a vote that may stand in for an acknowledged write.
     pub(crate) is_in_doubt: bool,
     pub(crate) finding: Finding,
 }
@@ -49,9 +49,9 @@ pub(crate) enum Finding {
     Empty,
     /// The number of live keys in the bucket, which may be 0.
     Keys(u64),
-    /// It has at least one record.
+    /// The replica has at least one record.
     Records,
-    /// Its clock, and when it last found all other replicas equal.
+    /// The replica's clock, and when it last found all other replicas equal.
     Clock(Box<(PartitionClock, u64)>),
 }
 

@@ -11,7 +11,7 @@ use crate::redis::tracking::{KeyChange, Prefixes};
 pub struct TrackingMessage {
     pub(crate) from_shard: u16,
     pub(crate) to_shard: u16,
-    /// The listener draws a new one whenever it starts over.
+    /// The listener draws a new generation whenever it starts over.
     pub(crate) generation: u64,
     /// Counts the messages of this lease in this direction, from 0.
     pub(crate) number: u64,
@@ -29,12 +29,12 @@ pub(crate) enum Body {
 /// Begins or renews a lease, and changes what it covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Update {
-    /// Each with whether it is watched from now on.
+    /// Tokens, each with whether it is watched from now on.
     pub(crate) tokens: Vec<(Token, bool)>,
     pub(crate) prefixes: Option<Prefixes>,
 }
 
-/// Its times are the reporter's monotonic ones, in microseconds.
+/// A reporter's message to a listener. Times are in microseconds on the reporter's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// Random, so that a duplicate of the first update cannot revive a lost lease unnoticed.

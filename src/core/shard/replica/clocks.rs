@@ -36,8 +36,8 @@ impl Clocks {
         self.write.advance(now);
     }
 
-    /// Reserves one microsecond of Unix time for each of so many commands, and returns the first.
-    /// The wall clock has only milliseconds, so the monotonic one supplies the last digits.
+    /// Reserves one microsecond of Unix time for each of `commands` commands, and returns the
+    /// first. The wall clock has only milliseconds, so the monotonic one supplies the last digits.
     pub(crate) fn script_time_us(&mut self, now: Now, commands: usize) -> u64 {
         let read_us = now.unix_ms.saturating_mul(1_000).saturating_add(now.mono.0 % 1_000);
         let was_set_back = self.unused_us.saturating_sub(read_us) > CLOCK_WARNING_MS * 1_000;

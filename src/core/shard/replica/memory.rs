@@ -25,7 +25,7 @@ const JOURNAL_SHARE: usize = 8;
 const HINTS_SHARE: usize = 4;
 const UNDURABLE_SHARE: usize = 8;
 
-/// So many bytes may be on their way to the disk, however small the budget is.
+/// This many bytes may be on their way to the disk, however small the budget is.
 const UNDURABLE_BYTES_MIN: usize = 1024 * 1024;
 
 /// The memory budget of one shard and its table, in bytes.

@@ -15,7 +15,7 @@ pub(crate) struct RateLimit {
     bytes_per_s: u64,
     /// The time at which everything sent so far would have finished at the configured rate.
     paid: Mono,
-    /// The same for pushes alone.
+    /// Like `paid`, but counts only pushes.
     pushes_paid: Mono,
 }
 
@@ -34,7 +34,7 @@ impl RateLimit {
         (self.paid.0 > now.0 + SLACK_US).then_some(self.paid)
     }
 
-    /// The same for a push.
+    /// When the next push is allowed; `None` means now.
     pub(crate) fn wait_to_push(&self, now: Mono) -> Option<Mono> {
         (self.pushes_paid.0 > now.0 + SLACK_US).then_some(self.pushes_paid)
     }
@@ -44,7 +44,7 @@ impl RateLimit {
         self.paid = self.finish_time(self.paid, now, bytes);
     }
 
-    /// The same for a push.
+    /// Accounts for the bytes of a push.
     pub(crate) fn spend_on_push(&mut self, now: Mono, bytes: usize) {
         self.spend(now, bytes);
         self.pushes_paid = self.finish_time(self.pushes_paid, now, bytes);

@@ -22,7 +22,8 @@ pub(crate) enum Condition {
     NoActor,
     /// The replica lacks an unknown part of the partition, after data loss or as a new owner.
     Rebuilding,
-    /// Other replicas have retired its actor, so it runs from an old copy of its disk.
+    /// Other replicas have retired this replica's actor, so the node is running from an old copy of
+    /// its disk.
     Outdated,
     DiskFull,
     MemoryFull,
@@ -50,7 +51,8 @@ pub(crate) enum Duty {
     /// Store a new value, and count for the quorum of that write.
     StoreValues,
     /// Take in the writes that a former owner of the partition has and this replica lacks. A ring
-    /// change does not wait for a replica that may not, since only its end makes room.
+    /// change does not wait for a replica that cannot do so, because only the end of the change
+    /// makes room.
     TakeHandover,
     /// Mint the dot of a plain write.
     LeadWrite,
@@ -61,7 +63,7 @@ pub(crate) enum Duty {
     LeadLog,
 }
 
-/// One row of the table. Each list has first the condition that is to be reported.
+/// One row of the table. If several conditions of a list hold, the first is reported.
 pub(crate) struct Rule {
     pub(crate) forbidden_by: &'static [Condition],
     /// In these conditions the replica leaves the duty to others, unless they are too few.

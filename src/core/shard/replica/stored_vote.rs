@@ -22,7 +22,8 @@ pub struct StoredVote<'a> {
 }
 
 impl StoredVote<'_> {
-    /// The dot of the entry that holds the state. It is no event, and only names the encoding.
+    /// The dot of the entry that holds the state. It is not an event, and only identifies the
+    /// encoding.
     pub(crate) const DOT: Dot = Dot { actor: Actor(0), seq: 2 };
 
     /// The key of the acceptor whose partition begins at `token`.
@@ -30,18 +31,18 @@ impl StoredVote<'_> {
         Key { token, ..KEY.clone() }
     }
 
-    /// The fingerprint of every such key.
+    /// The fingerprint of every acceptor key.
     pub(crate) fn key_mark() -> u64 {
         KEY.mark
     }
 
-    /// The put that it stands for, together with other records.
+    /// The batch that stores this vote together with `records`.
     pub(crate) fn batch(self, mut records: Records) -> Batch {
         records.insert(0, Box::new(self.record()));
         Batch { records, group: None }
     }
 
-    /// The record that it stands for.
+    /// The record that stores this vote.
     pub(crate) fn record(self) -> Record {
         let entry = Entry::register(Self::DOT, Hlc(0), Bytes::copy_from_slice(self.state));
         let object = Object { entries: vec![entry], ctx: VersionVector::new() };

@@ -23,7 +23,7 @@ pub trait Table {
     /// find a [plain](Object::plain) object. `None` implies nothing.
     fn plain_event(&mut self, key: &Key) -> Option<Dot>;
 
-    /// The same, but the value may also be a collection that has no pages.
+    /// Like `plain_event`, but the value may also be a collection that has no pages.
     fn sole_event(&mut self, key: &Key) -> Option<Dot> {
         self.plain_event(key)
     }
@@ -67,7 +67,7 @@ pub trait Table {
         self.get(key)
     }
 
-    /// The same for `read`.
+    /// Like `read`, but skips large values as `get_outline` does.
     fn read_outline(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
         self.read(entry)
     }
@@ -83,8 +83,8 @@ pub trait Table {
     /// Number of keys with at least one sibling.
     fn count(&self, partition: PartitionId, bucket: BucketId) -> u64;
 
-    /// Number of those keys that have a TTL, for statistics only: after a restart it may include
-    /// keys whose TTL was removed. 0 if the table does not count them.
+    /// Number of keys in the bucket and partition that have a TTL, for statistics only: after a
+    /// restart it may include keys whose TTL was removed. 0 if the table does not count them.
     fn count_with_ttl(&self, _partition: PartitionId, _bucket: BucketId) -> u64 {
         0
     }
@@ -115,8 +115,8 @@ pub trait Table {
     fn touch(&mut self, _token: Token) {}
 
     /// Moves the hand of the eviction clock over a few of these tokens. Each key of `buckets` that
-    /// it passes loses one use, and it stops at one that has none. That may, rarely, be a key of
-    /// another bucket.
+    /// the hand passes loses one use, and the hand stops at a key with no uses left. Rarely, that
+    /// key belongs to another bucket.
     fn move_hand(&mut self, _tokens: (Token, Token), _buckets: &[BucketId]) -> HandMove {
         HandMove::default()
     }
@@ -125,9 +125,9 @@ pub trait Table {
 /// What a table asks eviction to free.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// The keys that are too many for the memory.
+    /// The number of keys to evict to relieve the memory.
     pub(crate) keys: u64,
-    /// The live bytes that are too many for the disk.
+    /// The live bytes to evict to relieve the disk.
     pub(crate) bytes: u64,
     /// Whether writes will soon be refused.
     pub(crate) is_urgent: bool,
@@ -136,9 +136,9 @@ pub struct Pressure {
 /// The result of [`Table::move_hand`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HandMove {
-    /// The key at which it stopped, and the bytes of its record.
+    /// The key at which the hand stopped, and the bytes of its record.
     pub(crate) cold: Option<(IndexEntry, u64)>,
-    /// Where it goes on; `None` at the end of the tokens.
+    /// Where the hand continues; `None` at the end of the tokens.
     pub(crate) next: Option<Token>,
 }
 
@@ -159,20 +159,20 @@ pub enum Lookup {
 /// durable.
 pub type Records = SmallVec<[Box<Record>; 1]>;
 
-/// Records that are committed to the log atomically.
+/// Records that are committed to the WAL atomically.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// At least one; no key twice.
     pub records: Records,
-    /// Set where the batch spans shards: the log waits until every part is there, and commits
-    /// them together.
+    /// Set where the batch spans shards: the WAL waits until every part is there, and commits them
+    /// together.
     pub group: Option<Group>,
 }
 
 /// An atomic batch that spans several shards of one node.
 ///
 /// Two shards may see two groups in opposite orders, because nothing orders their `Apply` messages.
-/// A log that waited for the first group before considering the next would deadlock. Instead it
+/// A WAL that waited for the first group before considering the next would deadlock. Instead it
 /// commits the largest closed set of puts at once: with every put, all earlier puts of that shard,
 /// and with every part, all parts of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

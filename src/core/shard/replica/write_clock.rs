@@ -20,8 +20,8 @@ use crate::time::{ClockRange, Hlc, Mono, Now};
 const NOTICE_MS: u64 = 3_000;
 /// A lead of up to this many microseconds is within the resolution of wall clocks.
 const RESOLUTION_US: i64 = 1_000;
-/// The clock loses one part in so many while no wall clock confirms it. Otherwise the noise of the
-/// nodes' monotonic clocks would push it ever further ahead.
+/// The clock loses one part in this many while no wall clock confirms it. Otherwise the noise of
+/// the nodes' monotonic clocks would push it ever further ahead.
 const DECAY: u64 = 10_000;
 /// Steps of an [`Hlc`] per microsecond.
 const STEPS_PER_US: u64 = 64;
@@ -113,8 +113,8 @@ impl WriteClock {
         Hlc(Hlc::from_unix_ms(unix_us / 1_000).0 + unix_us % 1_000 * STEPS_PER_US)
     }
 
-    /// Returns to this node's wall clock. If that is far behind every other, leaders of logs must
-    /// first learn to backdate their writes from it.
+    /// Returns to this node's wall clock. If that clock is far behind all the others, leaders of
+    /// logs must first learn to backdate their writes from it.
     #[cold]
     fn fall_back(&mut self, own_us: i64, now: Now) {
         let is_slowest =

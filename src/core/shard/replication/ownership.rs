@@ -21,25 +21,26 @@ use crate::shard::replica::{Duty, Partition};
 /// What a shard needs to know when it takes a partition over.
 #[derive(Debug)]
 pub(crate) struct Ownership {
-    /// The clocks that the log holds of partitions that are not Ready here.
+    /// The clocks that the WAL holds of partitions that are not Ready here.
     recovered: BTreeMap<PartitionId, PartitionClock>,
     /// Records of unknown keys were lost, so every partition starts by rebuilding.
     rebuilding: bool,
-    /// The partitions that are exempt from that.
+    /// The partitions that have already been rebuilt since that loss.
     pub(crate) rebuilds: Rebuilds,
     loss: Option<DataLoss>,
     /// Partitions whose batch logs have not been read since the start.
     pub(crate) unrecovered: Vec<PartitionId>,
     /// The last dot minted in each partition that was given up, in case it comes back.
     minted: BTreeMap<PartitionId, (Option<Actor>, u64)>,
-    /// The clocks of those that were Ready then, which complete the contexts of their records.
+    /// The clocks of the partitions that were Ready when they were given up. These clocks complete
+    /// the contexts of the remaining records.
     pub(crate) last_clocks: BTreeMap<PartitionId, PartitionClock>,
 }
 
 /// A rollback of this node's disk, after which its partitions are rebuilt.
 #[derive(Clone, Copy, Debug)]
 struct DataLoss {
-    /// The actor epoch in which the node learned of it.
+    /// The actor epoch in which the node learned of the rollback.
     since: u32,
     is_rebuilt: bool,
 }
@@ -54,7 +55,7 @@ impl Ownership {
         Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted, last_clocks }
     }
 
-    /// All events that the log claims of a partition that is not owned.
+    /// All events that the WAL claims of a partition that is not owned.
     pub(crate) fn stored_clock(&self, id: PartitionId) -> PartitionClock {
         self.recovered.get(&id).cloned().unwrap_or_default()
     }
@@ -130,7 +131,7 @@ impl Ownership {
         }
     }
 
-    /// Whether the log holds everything that its clock of a partition covers.
+    /// Whether the WAL holds everything that its clock of a partition covers.
     fn has_complete_wal(&self, id: PartitionId, layout: &Layout) -> bool {
         let is_healing = self.loss.is_some_and(|loss| !loss.is_rebuilt);
         let is_rebuilt = self.rebuilding && self.rebuilds.is_done(id, layout.partitions);
@@ -139,7 +140,8 @@ impl Ownership {
     }
 
     /// Spares the next start a rebuild of a partition that was just copied from `sources`. That
-    /// start trusts the clock in the log, so no other holder may have an event that only it covers.
+    /// start trusts the clock in the WAL, so no other holder may have an event that only that clock
+    /// covers.
     pub(crate) fn on_keys_copied(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,8 +1,9 @@
 //! Keeps the former pages and heads of collections while a replica catches up.
 //!
 //! Anti-entropy brings pages in any order, so until it has finished the replica's trees are *torn*:
-//! they are no state of the log. If the other replicas are lost meanwhile, the undo log leads back
-//! to the last state that was whole (`consensus/leader/rollback.rs`). Otherwise it is deleted.
+//! they match no state of the consensus log. If the other replicas are lost meanwhile, the undo log
+//! leads back to the last state that was whole (`consensus/leader/rollback.rs`). Otherwise the undo
+//! log is deleted.
 //!
 //! The undo log is a stack of numbered records that never leave the node. Each is put before the
 //! change that it undoes. An empty one voids all below it, which can then be deleted at leisure.
@@ -60,8 +61,8 @@ pub(crate) fn open(cx: &mut Context<'_>, partition: PartitionId) {
     }
 }
 
-/// Keeps what a record replaces that has come out of the order of the log. `position` is how far
-/// the log was applied before it.
+/// Saves the version that `record` replaces, when `record` arrives out of log order. `position` is
+/// how far the log was applied before the record.
 pub(crate) fn keep(cx: &mut Context<'_>, (stored, position): (&Object, Dot), record: &Record) {
     let (partition, name) = (record.partition, (record.key.token, record.key.mark));
     let Some((former, generation)) = replaced(stored, record) else { return };

@@ -13,7 +13,7 @@ use crate::shard::protocol::{Late, Origin};
 use crate::shard::replication::AntiEntropy;
 
 impl Submission {
-    /// Who waits for it, if its reply needs no further work.
+    /// Who waits for this request, if its reply needs no further work.
     fn plain_origin(&self) -> Option<Origin> {
         let (Continuation::Answer { origin, seen: None }, Task::Run(command)) =
             (&self.continuation, &self.job.task)

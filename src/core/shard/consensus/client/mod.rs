@@ -1,10 +1,10 @@
 //! The coordinator's side of the log: it finds the leader and waits for its answer.
 //!
-//! A request goes to the replica that led the partition last. One that does not lead names another.
-//! Reads, and writes with an id, are sent again when the leader is silent or gone. From feature
-//! level 3 on every write has an id, the client's or the coordinator's. One without is sent again
-//! only after an answer which says that it was not applied. The client gets a refusal only if every
-//! attempt was answered so; otherwise the outcome is unknown.
+//! A request goes to the replica that led the partition last. A replica that does not lead names
+//! another. Reads, and writes with an id, are sent again when the leader is silent or gone. From
+//! feature level 3 on every write has an id, the client's or the coordinator's. A write without an
+//! id is sent again only after an answer which says that it was not applied. The client gets a
+//! refusal only if every attempt was answered that way; otherwise the outcome is unknown.
 
 mod at_once;
 pub(crate) mod routing;
@@ -76,7 +76,7 @@ struct Submission {
     open: SmallVec<[(u16, NodeId, Mono); 1]>,
     /// Whether an attempt that is not open any more may have been applied.
     is_uncertain: bool,
-    /// Whether it may outlast the results that replicas keep for retries.
+    /// Whether the request may outlast the results that replicas keep for retries.
     is_prolonged: bool,
     /// Whether a replica has asked for the sources of its scripts.
     sends_sources: bool,
@@ -179,7 +179,7 @@ impl Submission {
         })
     }
 
-    /// Whether a second attempt cannot apply it twice.
+    /// Whether a second attempt cannot apply the request twice.
     fn is_repeatable(&self) -> bool {
         !self.job.task.is_write() || self.job.id.is_some() || self.job.task.step().is_some()
     }

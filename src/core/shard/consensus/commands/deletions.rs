@@ -19,11 +19,11 @@ const DELETIONS_MIN: usize = 64;
 pub(crate) struct Deletions {
     /// Every delete after this dot is listed.
     since: Dot,
-    /// The numbers of their dots, oldest first, and their keys.
+    /// The deletes, oldest first: the sequence number of each dot, and the token of its key.
     keys: VecDeque<(u64, Token)>,
     capacity: usize,
-    /// The absent keys that were watched lately, and those before. None was deleted after the dot
-    /// with its number.
+    /// The absent keys that were watched recently, in a newer and an older generation. Each maps to
+    /// the sequence number of a dot after which the key was not deleted.
     watched: [BTreeMap<Token, u64>; 2],
 }
 
@@ -48,7 +48,7 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
 }
 
 impl Deletions {
-    /// For a leader that continues after the dot `since`, in a ring of so many partitions.
+    /// For a leader that continues after the dot `since`, in a ring of `partitions` partitions.
     pub(crate) fn new(since: Dot, partitions: u16) -> Self {
         let capacity = (LOG_DELETIONS_MAX / usize::from(partitions)).max(DELETIONS_MIN);
         Self { since, capacity, ..Self::default() }

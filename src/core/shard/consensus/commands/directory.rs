@@ -20,12 +20,12 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::consensus::Sweep;
 use crate::shard::protocol::encode;
 
-/// The anchor of a generation: its key.
+/// The tree that maps the anchor of each generation to the key that owns it.
 const OWNERS: Tree = Tree(0);
-/// A page that is to be deleted with everything below it: nothing.
+/// The tree of pages that are to be deleted with everything below them. Its values are empty.
 const GARBAGE: Tree = Tree(1);
 
-/// The keys that one request checks if it names them, and if it does not.
+/// The most keys that one sweep request checks: when it names its keys, and when it does not.
 pub(crate) const OWNERS_MAX: usize = 256;
 const UNNAMED_OWNERS_MAX: usize = 32;
 /// The pages that one request reads, and after how many deletions it stops.
@@ -46,7 +46,7 @@ pub(super) struct Directory<'a> {
 /// What became of a [`Sweep`].
 #[derive(Debug)]
 pub(crate) struct Swept {
-    /// Where the next one starts; `None` at the end of the directory.
+    /// Where the next sweep starts; `None` at the end of the directory.
     pub(crate) next: Option<Bytes>,
     pub(crate) found_garbage: bool,
 }
@@ -171,8 +171,9 @@ pub(crate) fn has_checked(sweep: &Sweep, swept: &Swept, generation: Generation, 
     }
 }
 
-/// Deletes garbage if there is some, and otherwise checks the next owners. `None` = it has
-/// gained keys that the next round must read. What it saw of its keys must be made permanent.
+/// Deletes garbage if there is some, and otherwise checks the next owners. Returns `None` if the
+/// sweep has gained keys that the next round must read. What the sweep saw of its keys must be made
+/// permanent.
 pub(crate) fn run_sweep(
     sweep: &mut Sweep,
     workspace: &mut Workspace,

@@ -31,7 +31,7 @@ pub(super) use staged::Staged;
 pub(super) use transaction::run as run_transaction;
 pub(super) use workspace::{Room, Workspace};
 
-/// Runs a command that is no transaction. `previous` asks for the old value.
+/// Runs a command that is not a transaction. `previous` asks for the old value.
 pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) -> Reply {
     let result = if let Command::Get { key } = command {
         Ok(Reply::Read(if previous {
@@ -128,7 +128,7 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let value_bytes_max =
         if let Command::Append { bytes_max, .. } = command { *bytes_max } else { u64::MAX };
     let environment = Environment { value_bytes_max, ..workspace.environment() };
-    // On the plain path these act on the winner among siblings, so they do here too.
+    // On the plain path these commands act on the winner among siblings, so they do here too.
     let merges = !previous && !matches!(command, Command::Expire { .. });
     let mut keyspace = workspace.load(environment, command.keys(), merges);
     let existing = keyspace.existing();

@@ -125,7 +125,7 @@ pub(crate) fn drop_stale_names(
     }
     sometimes!("the collector deleted stale names");
     let effect = Effect::StoreInPages { collection, expiry_ms };
-    // A full node takes it too, because the walk as a whole frees space.
+    // A full node accepts this write too, because the walk as a whole frees space.
     let refusal = workspace.room.refusal.take();
     let result = workspace.commit_with_pages(store, [(key.clone(), effect)].into());
     workspace.room.refusal = refusal;

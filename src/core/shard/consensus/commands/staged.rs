@@ -1,8 +1,8 @@
 //! The writes of an intent: made in one round, and applied in a later one.
 //!
-//! A staged value has the timestamp, the context and the round that it would have had at once, and
-//! lacks only its dot. It is merged with what the key holds by then. So plain writes meet it as
-//! they would meet the value of an entry that took long to decide.
+//! A staged value has the timestamp, the context and the round that an immediate write would have
+//! had, and lacks only its dot. It is merged with what the key holds by then. So plain writes treat
+//! it like the value of an entry that took long to decide.
 
 use std::collections::BTreeSet;
 

@@ -33,10 +33,10 @@ use crate::shard::consensus::page_cache::WrittenPages;
 use crate::shard::protocol::ReplicaItem;
 use crate::time::Hlc;
 
-/// About the bytes that a key or a value takes in an entry besides its own, and those of a dot.
+/// The approximate overhead of a key or a value in an entry, and the size of a dot, in bytes.
 const ITEM_BYTES: usize = 48;
 const DOT_BYTES: usize = 13;
-/// So much always fits into the part of the reserve that is kept for deletes.
+/// This many bytes always fit into the part of the reserve that is kept for deletes.
 const DELETES_BYTES: usize = 2 * 1024 * 1024;
 
 /// What one command does to its keys.
@@ -46,7 +46,7 @@ pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Growth {
     None,
-    /// It stores a value again, under a key that is in memory already.
+    /// The write stores a value again, under a key that is in memory already.
     Disk,
     DiskAndMemory,
 }
@@ -93,7 +93,8 @@ pub(crate) struct Workspace {
     pub(crate) steps: u64,
     pub(super) adds: bool,
     pub(crate) room: Room,
-    /// The keys that the current command sets unseen, sorted. Those rank like plain writes.
+    /// The keys that the current command writes without reading them, sorted. Such writes rank like
+    /// plain writes.
     pub(crate) blind: Vec<Bytes>,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
@@ -190,7 +191,8 @@ impl Workspace {
         }
     }
 
-    /// Copies keys for one command. With `merges`, it sees siblings as their merge rule shows them.
+    /// Copies keys for one command. With `merges`, the command sees siblings as their merge rule
+    /// shows them.
     pub(super) fn load<'a, 'k>(
         &self,
         environment: Environment,
@@ -366,7 +368,7 @@ impl Workspace {
         self.replace(key, entry)
     }
 
-    /// Writes or deletes a key of the log's own, which a full disk takes too.
+    /// Writes or deletes one of the log's internal keys. This is allowed even on a full disk.
     pub(crate) fn write_internal(&mut self, key: &Key, value: Option<Bytes>) {
         let entry = value.map(|payload| Entry::register(Dot::default(), self.hlc, payload));
         self.replace(key, entry);

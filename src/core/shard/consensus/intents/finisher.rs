@@ -20,7 +20,7 @@ use crate::shard::protocol::{Copies, Message};
 use crate::shard::replica::Lookup;
 use crate::time::Mono;
 
-/// Time between two looks at the ledgers, in milliseconds.
+/// Time between two checks of the ledgers, in milliseconds.
 const SURVEY_MS: u64 = 125;
 /// How much longer each replica waits than the one before it, in milliseconds.
 const TURN_MS: u64 = 400;
@@ -29,12 +29,13 @@ const TURN_MS: u64 = 400;
 const UNREACHABLE_MS: u64 = 250;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
-/// A large one stays so long for each partition, because its coordinator resolves a few at a time.
+/// The decision of a large transaction stays this many milliseconds for each partition, because its
+/// coordinator resolves a few partitions at a time.
 const PARTICIPANT_MS: u64 = 40;
 /// The timeout of a step, and the time between two tries, in milliseconds within one site.
 const STEP_MS: u64 = 3_000;
 const RETRY_MS: u64 = 1_000;
-/// The transactions that a shard begins to finish at one look.
+/// The most transactions that a shard begins to finish in one check of its ledgers.
 const STARTS_MAX: usize = 128;
 
 #[derive(Debug, Default)]

@@ -120,8 +120,8 @@ impl Intents {
             || self.reservations.is_ahead(token, Arrival::LAST, Holder::Command)
     }
 
-    /// Whether a transaction has yet to let an older request use a key. One that has locked the key
-    /// for this attempt goes first, because the older ones wait for that lock.
+    /// Whether a transaction has yet to let an older request use a key. A transaction that has
+    /// locked the key for this attempt goes first, because the older ones wait for that lock.
     pub(super) fn must_yield(&self, token: Token, age: Arrival, holder: Holder) -> bool {
         match self.ledger.intents.iter().find(|it| it.has_lock(token)) {
             Some(intent) if intent.id.age != age => true,

@@ -8,7 +8,7 @@ use crate::time::Mono;
 
 /// How long an unused permit outlasts the patience of its transaction, in milliseconds.
 const KEPT_MS: u64 = 120_000;
-/// The most that a leader keeps. The youngest transaction gives way.
+/// The most permits that a leader keeps. The youngest transaction gives way.
 const PERMITS_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
@@ -25,7 +25,8 @@ struct Grant {
 }
 
 impl Permits {
-    /// The permit of an attempt, which is `fresh` if it has none. `None` if a later one has begun.
+    /// Returns the permit of an attempt, and grants `fresh` if the attempt has none. Returns `None`
+    /// if a later attempt has begun.
     pub(super) fn grant(&mut self, step: &Step, fresh: Permit, now: Mono) -> Option<Permit> {
         if now >= self.next_sweep {
             self.next_sweep = now.plus_ms(KEPT_MS);

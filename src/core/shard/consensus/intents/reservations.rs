@@ -38,9 +38,9 @@ pub(crate) struct Claim {
 pub(crate) enum Holder {
     /// A transaction that may write. It waits for every older holder.
     Writer,
-    /// A transaction that only reads. It passes others of its kind.
+    /// A transaction that only reads. It does not wait for other readers.
     Reader,
-    /// A request that takes effect within one round. It passes others of its kind.
+    /// A request that takes effect within one round. It does not wait for other commands.
     Command,
 }
 
@@ -62,7 +62,7 @@ impl Reservations {
         };
         let ahead = tokens.filter_map(first_in_line).max().unwrap_or(Arrival::FIRST);
         self.commands += 1;
-        // The serials of transactions are random, and so far apart.
+        // The serials of transactions are random, and therefore far apart.
         Arrival { serial: ahead.serial.wrapping_add(self.commands), ..ahead }
     }
 

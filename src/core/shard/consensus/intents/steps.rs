@@ -341,7 +341,8 @@ impl Intents {
 }
 
 /// Whether a job is a step that the leader may answer from its own `objects`, without asking
-/// another replica. A later step checks what a read returns, so that only has to be decided.
+/// another replica. A later step checks what a read returns, so the values that it reads only have
+/// to be decided.
 pub(crate) fn needs_no_majority(
     job: &Job,
     intents: &Intents,

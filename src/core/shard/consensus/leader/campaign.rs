@@ -32,7 +32,7 @@ pub(super) struct Campaign {
     catch_ups: usize,
     /// A replica that holds the writes that the candidate lacks.
     source: Option<NodeId>,
-    /// How many replicas hold them.
+    /// How many replicas hold those writes.
     source_count: usize,
     pub(super) survivors: Survivors,
 }
@@ -193,7 +193,8 @@ impl Campaign {
 fn restart(env: &Env<'_, '_>, ballot: Ballot, last: Option<Head>) -> Arc<LogEntry> {
     let known = env.position().actor.max(last.map_or(Actor(0), |head| head.last.actor));
     let unix_ms = env.cx.now.unix_ms;
-    // By the time too, because this replica may not have heard of the newest actor.
+    // The new actor's generation also depends on the time, because this replica may not have heard
+    // of the newest actor.
     let seconds = u32::try_from(unix_ms / 1_000).unwrap_or(0);
     let start = Dot { actor: Actor::of_log(seconds.max(known.epoch().saturating_add(1))), seq: 0 };
     let newest_ms = last.map_or(0, |head| head.window.newest_ms);

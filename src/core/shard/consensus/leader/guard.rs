@@ -8,10 +8,10 @@
 //! seen, or waits there until the round's entry is decided or can no longer be. That holds
 //! whichever leader decides it.
 //!
-//! Guards exist only in memory (`replica/partition/guard.rs`). Before its first one counts, a
-//! replica notes in its acceptor record that it has guards. After a restart it then locks every
-//! key until the log has answered a barrier. One of two replicas does so only if it has an
-//! unapplied vote, so that sloppy writes go on without the other. That is enough, because every
+//! Guards exist only in memory (`replica/partition/guard.rs`). Before its first guard counts, a
+//! replica notes in its acceptor record that it has guards. After a restart it then locks every key
+//! until the log has answered a barrier. With only two replicas, a replica does so only if it has
+//! an unapplied vote, so that sloppy writes go on without the other. That is enough, because every
 //! quorum read needs both: a round that can still be decided has its leader's guard or such a vote.
 //! `replication/holds/` has the rule for a lost disk.
 

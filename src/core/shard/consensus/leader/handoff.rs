@@ -28,7 +28,7 @@ use crate::time::Mono;
 const FINISH_MS: u64 = 500;
 /// How long a new leader without room waits to hear whether the others have any, in milliseconds.
 const INQUIRY_MS: u64 = 200;
-/// After a stall of so many milliseconds, any replica that answers is taken for a better leader.
+/// After a stall of this many milliseconds, any replica that answers is taken for a better leader.
 const HUNG_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]

@@ -116,8 +116,8 @@ impl Offer {
         }
     }
 
-    /// Whether another replica has agreed, or `None` while the offer is open. An offer
-    /// `is_awaited` as long as one of its requests has not timed out.
+    /// Whether another replica has agreed, or `None` while the offer is open. `is_awaited` holds as
+    /// long as one of the offer's requests has not timed out.
     pub(super) fn outcome(
         &self,
         env: &Env<'_, '_>,

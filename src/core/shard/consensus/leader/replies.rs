@@ -2,9 +2,10 @@
 //!
 //! The replies of a round are safe when its entry is decided. A round that writes nothing needs a
 //! quorum to confirm the ballot after its requests arrived, or a deposed leader would answer from
-//! old data. In masterless mode plain reads and deletes must see what a reply reports. So it also
-//! waits until a majority has applied the log, or has voted for it (`replica/partition/doubt.rs`).
-//! Just after a ring change, it waits until the old replica set can serve no reads (`former.rs`).
+//! old data. In masterless mode plain reads and deletes must see what a reply reports. So a reply
+//! also waits until a majority has applied the log, or has voted for it
+//! (`replica/partition/doubt.rs`). Just after a ring change, it waits until the old replica set can
+//! serve no reads (`former.rs`).
 
 use super::former::FormerReplicas;
 use super::proposer::{Proposer, Term};
@@ -48,7 +49,8 @@ pub(super) struct PendingReply {
     pub(super) key_events: Vec<KeyEvent>,
     /// The request, if it may have to run again: it is part of an offer, or needs a recheck.
     pub(super) job: Option<Box<Job>>,
-    /// Whether it is a prepare whose keys are yet to be checked under their lock (`intents/`).
+    /// Whether the request is a prepare whose keys are yet to be checked under their lock
+    /// (`intents/`).
     pub(super) needs_recheck: bool,
 }
 

@@ -32,7 +32,7 @@ impl Leader {
         self.continue_round(env, replica, head)
     }
 
-    /// Its states are large, so it stays out of the many runs of a leader that have no round.
+    /// Continues a round. Not inlined, so a leader without a round avoids this large stack frame.
     #[inline(never)]
     fn continue_round(
         &mut self,

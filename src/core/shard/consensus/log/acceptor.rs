@@ -13,8 +13,9 @@
 //! for all replicas and continues from what is left. Acknowledged writes can be lost then.
 //!
 //! The log does not survive a loss that leaves no trace, such as a disk that drops its last synced
-//! write before a crash. If that takes a vote, and the other replica that voted misses the next
-//! election, an entry can be decided twice, and the keys of both versions can lose their values.
+//! write before a crash. If the lost write was a vote, and the other replica that voted misses the
+//! next election, an entry can be decided twice, and the keys of both versions can lose their
+//! values.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ use crate::time::Mono;
 pub(crate) struct Acceptor {
     state: State,
     ticket: u64,
-    /// When it accepted its entry, or read the record.
+    /// When this acceptor accepted its entry, or read its record.
     voted_at: Mono,
 }
 
@@ -75,7 +76,7 @@ impl Acceptor {
         self.voted_at
     }
 
-    /// The ticket that readmits it, if it has no vote.
+    /// The ticket that readmits this acceptor, if it has no vote.
     pub(crate) fn ticket(&self) -> Option<u64> {
         self.state.is_lost.then_some(self.ticket)
     }
@@ -126,7 +127,7 @@ impl Acceptor {
         }
     }
 
-    /// Accepts an entry, unless it has accepted this one or a later one.
+    /// Accepts an entry, unless the acceptor has accepted this entry or a later one.
     pub(crate) fn accept(&mut self, env: &mut Env<'_, '_>, vote: Vote) {
         assert!(vote.0 >= self.state.promised, "a promise is never taken back");
         if self.state.vote.as_ref().is_none_or(|old| rank(old) < rank(&vote)) {
@@ -137,8 +138,9 @@ impl Acceptor {
     }
 
     /// Casts the vote that decides an entry, and applies the entry in the same put. `kept` is all
-    /// that remains of it if that succeeds. With `is_implied`, the applied writes are proof enough
-    /// of the vote, and the record is left as it is. Returns whether the entry is applied.
+    /// that the acceptor retains of the entry once it is applied. With `is_implied`, the applied
+    /// writes are proof enough of the vote, and the record is left as it is. Returns whether the
+    /// entry is applied.
     pub(crate) fn decide(
         &mut self,
         env: &mut Env<'_, '_>,
@@ -177,7 +179,7 @@ impl Acceptor {
         self.store_with(env, Records::new());
     }
 
-    /// The same, in one put with other records.
+    /// Like `store`, but in one put with `records`.
     fn store_with(&self, env: &mut Env<'_, '_>, mut records: Records) {
         let (partition, token) = (env.partition, env.tokens().0);
         let record = if let Some(bytes_min) = env.value_bytes_min() {

@@ -29,7 +29,7 @@ const JITTER_MS: u64 = 200;
 pub(crate) struct Election {
     /// The leader or candidate that spoke last.
     last_leader: Option<NodeId>,
-    /// When that was, or when this replica started.
+    /// When that node last spoke, or when this replica started.
     heard: Mono,
     /// The replica in whose favour the last leader has stepped down, if it has.
     successor: Option<NodeId>,

@@ -41,7 +41,7 @@ pub(crate) struct Follower {
     check: Option<Check>,
     /// Decided entries that are not applied yet, oldest first.
     decided: VecDeque<Arc<LogEntry>>,
-    /// The newest entry that was queued there.
+    /// The newest entry that was queued in `decided`.
     learned: Option<Head>,
     pub(crate) recent: RecentResults,
     read: Option<Read>,
@@ -54,7 +54,7 @@ pub(crate) struct Follower {
 struct Check {
     ballot: Ballot,
     basis: Arc<Basis>,
-    /// The entry that waits for it, if the round wrote anything.
+    /// The entry that waits for this check, if the round wrote anything.
     entry: Option<EntryId>,
     /// How far the log must be applied first.
     after: Dot,

@@ -29,14 +29,15 @@ const TINY_ENTRY_BYTES: usize = 512;
 /// The state of the last vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LastVote {
-    /// There is none, or it needs no attention.
+    /// There is no vote, or it needs no attention.
     #[default]
     Settled,
-    /// It is tiny and applied. It needs no timer, and drops its values with the recent results.
+    /// The vote is tiny and applied. It needs no timer, and drops its values with the recent
+    /// results.
     Applied,
-    /// It is applied or still expected to be, and is looked at again at this time.
+    /// The vote is applied or awaits its decision. Recheck it at this time.
     Recent(Mono),
-    /// Nobody has said for too long whether it was decided.
+    /// The replica has waited too long to hear whether the vote was decided.
     Pending,
 }
 

@@ -43,15 +43,15 @@ const BACK_OFF_MS: u64 = 1_000;
 const NEW_BALLOT_GRACE_MS: u64 = 3_000;
 /// Time between two requests for a ballot, by a replica that needs one, in milliseconds.
 pub(super) const NUDGE_MS: u32 = 1_000;
-/// The same for an old owner that must hear of a handover, in milliseconds. New owners ask as soon
-/// as they are ready, so this only makes up for lost messages.
+/// Like `NUDGE_MS`, for an old owner that must hear of a handover, in milliseconds. New owners ask
+/// as soon as they are ready, so this only makes up for lost messages.
 const OLD_OWNER_NUDGE_MS: u64 = 4_000;
 /// The round trips of a request to a log without a leader: to the candidate, its campaign, its
 /// first entry, the read, the proposal, and applying that.
 pub(super) const REQUEST_ROUND_TRIPS: u64 = 6;
 /// How long a leader may be silent while reads wait for its decision, in milliseconds.
 const DOUBT_SILENCE_MS: u64 = 250;
-/// Time between two checks whether such a replica is ready, in milliseconds.
+/// Time between two checks whether a replica that needs a ballot is ready, in milliseconds.
 const READY_CHECK_MS: u64 = 250;
 
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ pub(super) struct ConsensusLog {
     replica: Option<Replica>,
     leader: Option<Box<Leader>>,
     pub(super) held_reads: HeldReads,
-    /// Whether a message ever came. Otherwise it need not stay in memory.
+    /// Whether the log has ever received a message. If not, the log need not stay in memory.
     pub(super) is_used: bool,
     /// The partition was seen being rebuilt, so the acceptor record cannot be trusted.
     pub(super) has_lost_data: bool,
@@ -77,24 +77,24 @@ pub(super) struct Replica {
     pub(super) acceptor: Acceptor,
     pub(super) follower: Follower,
     pub(super) results: ResultCache,
-    /// The highest ballot that it has heard of. It is never below the promise.
+    /// The highest ballot that this replica has heard of. It is never below the promise.
     pub(super) highest: Ballot,
     /// The last ballot whose leader stepped down, and the successor that it named.
     handed_off: Option<(Ballot, NodeId)>,
     last_vote: LastVote,
-    /// Whether it needs a barrier to end a guard from before its start.
+    /// Whether this replica needs a barrier to end a guard from before its start.
     has_forgotten_guard: bool,
-    /// When it last began to follow a new ballot.
+    /// When this replica last began to follow a new ballot.
     following_since: Mono,
     election: Election,
-    /// It does not try to lead before this time.
+    /// This replica does not try to lead before this time.
     backoff_until: Mono,
     next_nudge: Mono,
-    /// When it asks for the end of the log, if its trees are still torn then.
+    /// When this replica asks for the end of the log, if its trees are still torn then.
     next_torn_check: Option<Mono>,
-    /// When it may next ask about its vote on behalf of a read.
+    /// When this replica may next ask about its vote on behalf of a read.
     next_inquiry: Mono,
-    /// The joint epoch in which it last began to wait for new owners.
+    /// The joint epoch in which this replica last began to wait for new owners.
     awaits_owners_in: u64,
     /// The epoch of the last joint ballot in which the log was handed over.
     handed_over: u64,
@@ -163,7 +163,8 @@ impl ConsensusLog {
         earliest([leading, watching, settling, tending, torn, nudging])
     }
 
-    /// Takes a message for which the log need not run, and returns whether this was one.
+    /// Handles a message if that is possible without running the log. Returns whether the message
+    /// was handled.
     pub(super) fn absorbs(&mut self, cx: &mut Context<'_>, from: NodeId, body: &Body) -> bool {
         let (Body::Progress(progress), Some(leader)) = (body, &mut self.leader) else {
             return false;
@@ -202,7 +203,7 @@ impl ConsensusLog {
         (result, replica.acceptor.vote().is_some_and(|(_, entry)| !entry.items.is_empty()))
     }
 
-    /// Bytes of the result records that it keeps in memory.
+    /// Bytes of the result records that this log keeps in memory.
     pub(super) fn result_bytes(&self) -> usize {
         self.replica.as_ref().map_or(0, |replica| replica.results.bytes())
     }
@@ -216,7 +217,7 @@ impl ConsensusLog {
         self.leader.is_some()
     }
 
-    /// Whether it has a leader that is finishing its entry in order to step down.
+    /// Whether this log has a leader that is finishing its entry in order to step down.
     pub(super) fn is_handing_off(&self) -> bool {
         self.leader.as_deref().is_some_and(Leader::is_leaving)
     }
@@ -237,7 +238,7 @@ impl ConsensusLog {
         let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
         let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
         let mut items = entries.flat_map(|entry| &entry.items);
-        // A vote that is still being read from the disk may have some.
+        // A vote that is still being read from the disk may have such writes.
         self.replica.is_none()
             || items.any(|it| {
                 it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot))
@@ -277,7 +278,7 @@ impl ConsensusLog {
         Replication { term: replica.highest.round, primary, secondaries }
     }
 
-    /// This node is no replica any more: its callers must ask elsewhere.
+    /// Closes the log because this node is no longer a replica. Its callers must ask elsewhere.
     pub(super) fn close(self) -> Vec<(Caller, Done)> {
         let submitted = self.inbox.into_iter().filter_map(|(node, arrived, envelope)| {
             let (Body::Submit { call, .. } | Body::Resubmit { call, .. }) = envelope.body else {
@@ -499,7 +500,8 @@ impl Replica {
                 && self.election.live_leader(env) == Some(last);
             if last != env.me && is_usable && (is_excused || !avoid.contains(&last)) {
                 if self.election.live_leader(env) != Some(last) {
-                    // It may have lost its own ballot in a crash, and refer the caller back here.
+                    // The last leader may have lost its own ballot in a crash, and refer the caller
+                    // back here.
                     env.send(last, Body::Outbid { by: self.highest });
                 }
                 return waiter.caller.answer(env, Done::Elsewhere(Some(last)));
@@ -573,7 +575,8 @@ impl Replica {
         self.follower.on_append(env, &mut self.acceptor, from, (append, basis));
     }
 
-    /// With the number of a `guard`, it first locks the keys of the round (`leader/guard.rs`).
+    /// Handles an abridged broadcast. If `guard` is set, first locks the keys of the round under
+    /// that number (`leader/guard.rs`).
     fn on_abridged(
         &mut self,
         env: &mut Env<'_, '_>,
@@ -598,8 +601,8 @@ impl Replica {
         self.on_append(env, from, append, basis);
     }
 
-    /// Reads have waited for the fate of a vote `since` then. Asks the leader about it, and takes
-    /// over from one that stays silent.
+    /// Asks the leader about the outcome of a vote that reads have awaited from the time `since`.
+    /// Takes over if the leader stays silent.
     fn hasten_decision(&mut self, env: &mut Env<'_, '_>, since: Mono) -> Option<Box<Leader>> {
         let (now, distance_ms) = (env.now(), 2 * env.round_trip_ms());
         let is_busy = env.cx.is_busy(Work::Write, self.highest.node, since);

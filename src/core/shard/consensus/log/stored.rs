@@ -81,7 +81,7 @@ impl State {
         Object { entries, ..Object::default() }
     }
 
-    /// Its bytes, and the further entries for payloads of at least `value_bytes_min`.
+    /// The encoded state, and the further entries for payloads of at least `value_bytes_min`.
     pub(super) fn encode(&self, value_bytes_min: usize) -> (Vec<u8>, Vec<Entry>) {
         let (bytes, values) = (Vec::with_capacity(STATE_BYTES_LIKELY), Vec::new());
         let mut writer = Writer { bytes, values, value_bytes_min, promised: self.promised };

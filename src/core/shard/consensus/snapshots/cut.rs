@@ -20,7 +20,7 @@ pub(crate) struct Member {
     cut: u64,
     /// The last write of the newest round, unless that has left an intent open.
     settled: Option<Dot>,
-    /// The newest attempt to align it. A delayed earlier one must not move it again.
+    /// The newest attempt to align the snapshot. A delayed earlier attempt must not move it again.
     attempt: u64,
     is_calm: bool,
 }

@@ -4,8 +4,8 @@
 //! the partition as usual, and then corrects the keys that have changed. Keys are kept as a
 //! majority read has shown them, and pages when the leader replaces them in its store.
 //!
-//! Invariant: a snapshot has seen every entry since it was opened, or it is dropped. Writers never
-//! fail for it: one that outgrows its memory fails instead.
+//! Invariant: a snapshot has seen every entry since it was opened, or it is dropped. A snapshot
+//! never makes a write fail: a snapshot that outgrows its memory fails instead.
 //!
 //! Because a backup uses an ordinary scan, it still gets plain writes from a quorum. It reads large
 //! collections with a cursor (`api/collection/parts.rs`).
@@ -48,7 +48,7 @@ pub(super) enum Extent {
     /// All keys, as a part of a cut.
     Cut(Member),
     Bucket(BucketId),
-    /// With its large collection, if it had one. The snapshot keeps no other pages.
+    /// One key, with its large collection, if it had one. The snapshot keeps no other pages.
     Key(Key, Option<Generation>),
 }
 
@@ -56,11 +56,11 @@ pub(super) enum Extent {
 pub(super) struct Snapshot {
     id: u64,
     extent: Extent,
-    /// The last write that it includes, and the newest entry that it has seen. It begins at the end
-    /// of the round that opens it.
+    /// The last write that the snapshot includes, and the newest entry that it has seen. A snapshot
+    /// begins at the end of the round that opens it.
     position: Option<(Dot, EntryId)>,
     expiry: Mono,
-    /// `None` once it has outgrown its memory.
+    /// `None` once the snapshot has outgrown its memory.
     former: Option<Former>,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Snapshot {
 #[derive(Debug, Default)]
 pub(super) struct Former {
     pub(super) objects: BTreeMap<Key, Object>,
-    /// The same keys, in the order of their first change.
+    /// The changed keys, in the order of their first change.
     pub(super) order: Vec<Key>,
     pub(super) pages: BTreeMap<PageId, Bytes>,
     bytes: usize,
@@ -222,7 +222,7 @@ impl Snapshot {
 }
 
 impl Former {
-    /// Returns the bytes that it has gained.
+    /// Keeps the object that a key held before its first change. Returns the bytes that this adds.
     fn keep_object(&mut self, key: &Key, object: &Object) -> usize {
         if self.objects.contains_key(key) && !planted(ExtraBug::SnapshotKeepsLaterValue) {
             return 0;

@@ -63,7 +63,7 @@ impl AbridgedEntry {
         append.entry.is_some() && append.head == self.entry.head
     }
 
-    /// What replaces such a broadcast. An offer has a `basis`.
+    /// The abridged message that replaces a broadcast of this entry. An offer has a `basis`.
     pub(crate) fn message(&self, append: Append, basis: Option<Arc<Basis>>) -> Box<Abridged> {
         let append = Append { entry: Some(Arc::clone(&self.entry)), ..append };
         Box::new(Abridged { append, basis, omitted: self.omitted.clone() })

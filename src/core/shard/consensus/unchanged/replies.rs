@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::causality::Entry;
 use crate::shard::protocol::{ReplicaItem, encode};
 
-/// The search for values ends once it has passed so many other bytes.
+/// The search for values ends once it has passed this many other bytes.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
 
 type Cuts = Vec<(usize, usize)>;

@@ -38,7 +38,7 @@ pub(crate) fn is_awaiting_disk(
 }
 
 /// The broadcast, and the basis of an offer. If a value is still missing, this asks for the whole
-/// entry, and returns the broadcast without any.
+/// entry, and returns the broadcast without an entry.
 pub(crate) fn unpack(
     env: &mut Env<'_, '_>,
     Abridged { append, basis, omitted }: Abridged,

@@ -60,7 +60,7 @@ impl DefineOp {
         Self::start(cx, ticket, (*change).into(), request.left_ms)
     }
 
-    /// The same for a change that may have search settings.
+    /// Like `begin`, for a change that may have search settings.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         ticket: Ticket,

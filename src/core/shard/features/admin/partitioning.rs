@@ -1,5 +1,6 @@
 //! Sets or removes the single-partition or convergent policy of a bucket, without stranding a key.
-//! A bucket is removed in the same way. One that stops evicting is closed too, but may have keys.
+//! A bucket is removed in the same way. A bucket that stops evicting is closed too, but may have
+//! keys.
 //!
 //! 1. A census of every shard of every member finds the bucket empty. So a bucket that is in use is
 //!    never closed.
@@ -11,7 +12,8 @@
 //!    the old policy is refused from then on.
 //!
 //! Any other layout in between restarts the count of censuses. If a key appears or a member stays
-//! silent, the bucket is opened unchanged. If this node stops, repeating the command goes on.
+//! silent, the bucket is opened unchanged. If this node stops, repeating the command resumes the
+//! change.
 
 use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
 use super::propagation::PropagationOp;

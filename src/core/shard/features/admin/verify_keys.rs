@@ -38,10 +38,10 @@ const LISTINGS_MAX: u32 = if cfg!(test) { 1 } else { 64 };
 /// Which differences a comparison reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// All that are still there after a delay.
+    /// All differences that are still there after a delay.
     Keys,
-    /// Only those that no write in flight explains. It needs no delay, and its cursors are hash
-    /// slots.
+    /// Only differences that no write in flight explains. This comparison needs no delay, and its
+    /// cursors are hash slots.
     Contents,
 }
 

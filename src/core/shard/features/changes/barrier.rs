@@ -55,7 +55,7 @@ struct Report {
     clocks: Vec<(PartitionId, usize, PartitionClock)>,
     /// The last write of each snapshot of the cut. No replica may have applied it yet.
     cut: Vec<(PartitionId, Dot)>,
-    /// The buckets of which it has no key, although it has applied those writes.
+    /// The buckets of which the shard has no key, although it has applied the writes in `cut`.
     empty: Vec<BucketId>,
     is_stalled: bool,
 }
@@ -127,7 +127,7 @@ impl FeedBarrier {
         self.empty.as_ref().is_some_and(|empty| empty.contains(&bucket))
     }
 
-    /// Whether a majority of each of so many partitions has reported.
+    /// Whether a majority of the replicas has reported for each of the ring's `partitions`.
     pub fn is_complete(&self, partitions: u16) -> bool {
         let has_majority = |it: &Required| 2 * it.all.reports > it.replicas;
         (0..partitions).all(|id| self.partitions.get(&PartitionId(id)).is_some_and(has_majority))

@@ -68,9 +68,9 @@ struct Lane {
     position: Option<Position>,
     /// The replicas that have been asked in this round, each with its refusal once that has come.
     asked: Vec<(NodeId, Option<Refusal>)>,
-    /// Whether it has asked for a reset in this round.
+    /// Whether the lane has asked for a reset in this round.
     is_resetting: bool,
-    /// The answer that it takes, and whether that follows a reset.
+    /// The answer that the lane has accepted, and whether that answer follows a reset.
     progress: Option<(Progress, bool)>,
 }
 

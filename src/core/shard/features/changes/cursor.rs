@@ -9,7 +9,7 @@
 //! too, so an entry of a clock costs no more than its number of events.
 //!
 //! Below that level, earlier releases must read the cursor. So the tag of the feed shares a number
-//! with the time at which it caught up, which they use only for pacing.
+//! with the time at which it caught up, which those releases use only for pacing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,12 +36,12 @@ pub(super) struct Cursor {
     /// The partition of the first position.
     pub(super) first: u16,
     pub(super) positions: Vec<Position>,
-    /// The [`feed_tag`] of the request that it answered; earlier releases leave it out.
+    /// The [`feed_tag`] of the request that this cursor answered; earlier releases leave it out.
     pub(super) feed: Option<u64>,
-    /// When it was issued, in milliseconds since the Unix epoch, if it had caught up then; else 0.
-    /// Only the lowest bits are encoded.
+    /// When the cursor was issued, in milliseconds since the Unix epoch, if it had caught up then;
+    /// else 0. Only the lowest bits are encoded.
     pub(super) caught_up_ms: u64,
-    /// Since when the replicas of some partition have been behind it; 0 if they are not.
+    /// Since when the replicas of some partition have been behind the cursor; 0 if they are not.
     pub(super) stalled_ms: u64,
 }
 
@@ -96,7 +96,8 @@ impl Cursor {
         Reader { rest, ..Reader::default() }.cursor()
     }
 
-    /// The milliseconds since it caught up, if it has. They wrap after about a minute.
+    /// The milliseconds since the consumer caught up, if it has. The value wraps after about a
+    /// minute.
     pub(super) fn idle_ms(&self, unix_ms: u64) -> Option<u64> {
         let then = self.caught_up_ms;
         (then != 0).then(|| (unix_ms & TIME_MASK).abs_diff(then & TIME_MASK))

@@ -46,7 +46,7 @@ pub(crate) struct Journal {
 /// The contents of a journal.
 #[derive(Debug)]
 pub(super) struct Entries {
-    /// Tells it from every other journal, also from an earlier one of this shard.
+    /// Distinguishes this journal from every other journal, also from an earlier one of this shard.
     pub(super) id: u64,
     queue: VecDeque<Change>,
     /// The offset of the oldest entry.
@@ -78,7 +78,7 @@ pub(super) struct Change {
 #[derive(Debug, Default)]
 struct Floor {
     clock: PartitionClock,
-    /// The date of the latest one without dots.
+    /// The date of the latest missing change without dots.
     at_ms: u64,
     /// The offset after the last entry that was dropped.
     offset: u64,
@@ -157,7 +157,7 @@ impl Journal {
         entries.queue.shrink_to_fit();
     }
 
-    /// Extends its life. Returns `false` if there is no journal.
+    /// Extends the journal's life. Returns `false` if there is no journal.
     pub(super) fn extend(&mut self) -> bool {
         let until = self.now.mono.plus_ms(JOURNAL_KEPT_MS);
         self.active.as_mut().map(|entries| entries.kept_until = until).is_some()
@@ -280,7 +280,8 @@ impl Entries {
         (bookmark.journal == self.id && is_held).then_some(bookmark.offset)
     }
 
-    /// Takes a position from another journal, if this holds every change that it has not covered.
+    /// Accepts a position from another journal, if this journal holds every change that the
+    /// position has not covered.
     pub(super) fn take_over(&mut self, id: PartitionId, position: &Position) -> bool {
         let Some(floor) = self.floors.get_mut(&id) else { return false };
         let reaches =
@@ -315,7 +316,7 @@ impl Change {
         Key { token, bucket, bytes: Bytes::copy_from_slice(&self.name), mark }
     }
 
-    /// Its memory. The queue may have as much room again as it uses.
+    /// The memory that this change takes. The queue may have as much room again as it uses.
     fn bytes(&self) -> usize {
         let name = if self.name.spilled() { self.name.len() } else { 0 };
         let dots = if self.dots.spilled() { size_of_val(&self.dots[..]) } else { 0 };

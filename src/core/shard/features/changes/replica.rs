@@ -44,12 +44,12 @@ pub(crate) struct PollOp {
     asker: NodeId,
     poll: Poll,
     deadline: Mono,
-    /// The partitions that it serves, and the answers for the others.
+    /// The partitions that the poll serves, and the answers for the others.
     served: BTreeMap<PartitionId, Served>,
     declined: Vec<(PartitionId, Result<Progress, Refusal>)>,
-    /// The end of the journal when it began.
+    /// The end of the journal when the poll began.
     end: Bookmark,
-    /// The entries that it has examined.
+    /// The entries that the poll has examined.
     examined: std::ops::Range<u64>,
     changed: Vec<Changed>,
     /// How many of `changed` have been read or asked for.
@@ -87,7 +87,7 @@ struct Changed {
 enum State {
     Unread,
     Read(Object),
-    /// Its record is corrupt, and no replica has another.
+    /// The key's record is corrupt, and no replica has another copy.
     Lost,
 }
 

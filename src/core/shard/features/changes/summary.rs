@@ -39,7 +39,7 @@ pub(super) struct Summary {
     digests: Vec<u64>,
 }
 
-/// The summary of a cursor that this node has just issued; `None` if the bytes are no cursor.
+/// The summary of a cursor that this node has just issued; `None` if the bytes are not a cursor.
 pub fn summarize_cursor(cursor: &[u8]) -> Option<Vec<u8>> {
     Cursor::decode_unverified(cursor).map(|cursor| Summary::of(&cursor).encode())
 }
@@ -109,7 +109,7 @@ impl Summary {
         self.places.get(index).map(|&(journal, _)| self.journals[journal].0)
     }
 
-    /// `None` if the bytes are no intact summary.
+    /// `None` if the bytes are not an intact summary.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         bytes.first().filter(|&&format| format == FORMAT)?;
         let (body, _) = bytes.split_last_chunk().filter(|(body, end)| checksum(body) == **end)?;
@@ -159,7 +159,8 @@ impl Summary {
         self.partitions.div_ceil(groups.max(1)).max(1)
     }
 
-    /// The digest of a group. One with a state that the summary loses equals no current one.
+    /// The digest of a group. If the group has state that a summary cannot hold, its digest matches
+    /// no current group.
     fn digest(&self, group: &[Position]) -> u64 {
         let mut digest = Fingerprint::default();
         for Position { reported, seen, scan, .. } in group {

@@ -30,7 +30,7 @@ pub(super) struct Watchers {
 #[derive(Debug)]
 struct Watcher {
     filter: KeyFilter,
-    /// The first entry that it has not been matched against.
+    /// The first entry that the watcher has not been matched against.
     offset: u64,
     until: Mono,
 }
@@ -53,7 +53,7 @@ impl Watchers {
         self.due
     }
 
-    /// Removes and returns those whose keys may have changed.
+    /// Removes and returns the watchers whose keys may have changed.
     pub(super) fn take_woken(&mut self, entries: &Entries, now: Mono) -> Vec<(NodeId, CallId)> {
         if self.due.take_if(|due| *due <= now).is_none() {
             return Vec::new();

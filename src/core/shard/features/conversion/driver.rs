@@ -40,7 +40,7 @@ const WRITE_TIMEOUT_MS_MAX: u32 = 4 * TIMEOUT_MS;
 
 #[derive(Debug)]
 pub(crate) struct ConversionOp {
-    /// It changes with each state, so that late replies are dropped.
+    /// The id changes with each state, so that late replies are dropped.
     id: OperationId,
     /// The bucket with its new policy.
     target: PlacedBucket,
@@ -52,7 +52,8 @@ pub(crate) struct ConversionOp {
     deleted_before: Option<u64>,
     batch_keys: u32,
     part_bytes: usize,
-    /// It backs off, because cold pages and distant sites can make even a small write slow.
+    /// This timeout backs off, because cold pages and distant sites can make even a small write
+    /// slow.
     write_timeout_ms: u32,
     failing_since: Option<Mono>,
     next_checkpoint: Mono,
@@ -68,7 +69,7 @@ enum State {
     },
     Scanning(Batch),
     Writing(Writes),
-    /// It waits for this to be in the layout.
+    /// Waiting for this step to appear in the layout.
     Proposing(ConversionStep),
 }
 

@@ -11,7 +11,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::relocation::Relocation;
 use crate::redis::merge;
 
-/// The keys and the bytes from which a write takes no further key.
+/// A write takes no further key once it has this many keys or bytes.
 const WRITE_KEYS: usize = 500;
 const WRITE_BYTES: usize = 256 * 1024;
 

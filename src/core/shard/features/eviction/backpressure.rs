@@ -23,7 +23,7 @@ impl HeldWrites {
         ticket: Ticket,
         request: Box<Request>,
     ) -> Option<Box<Request>> {
-        // One with a short timeout could outlast it behind the others.
+        // A write with a short timeout could time out while it waits behind the others.
         let has_time = request.left_ms >= WRITE_TIMEOUT_MS / 4 * 3;
         if !may_add(&request.op) || !has_time || self.0.len() >= EVICTION_HELD_WRITES_MAX {
             return Some(request);
@@ -33,7 +33,7 @@ impl HeldWrites {
         None
     }
 
-    /// When the oldest must go on.
+    /// When the oldest write must be released.
     pub(super) fn deadline(&self) -> Option<Mono> {
         self.0.front().map(|(since, ..)| since.plus_ms(u64::from(WRITE_TIMEOUT_MS / 2)))
     }

@@ -1,4 +1,5 @@
-//! The evicted collections whose pages are about to go, so that their space is not freed twice.
+//! The evicted collections whose pages are about to be deleted, so that their space is not freed
+//! twice.
 
 use super::Weight;
 use crate::api::collection::Kind;
@@ -11,7 +12,7 @@ use crate::shard::replica::{Lookup, Table};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
-/// Time between two looks at their anchors, in milliseconds.
+/// Time between two checks of the collections' anchors, in milliseconds.
 const POLL_MS: u64 = 20;
 /// Time after which pages are no longer expected to go, in milliseconds.
 const TIMEOUT_MS: u64 = 30_000;
@@ -28,7 +29,7 @@ pub(super) struct Pages {
 
 #[derive(Debug, Default)]
 pub(super) struct Collecting {
-    /// Each with the time until which it counts.
+    /// The pages of each evicted key, with the time until which they count as about to be freed.
     pages: Vec<(Pages, Mono)>,
     next_poll: Mono,
 }

@@ -35,7 +35,8 @@ pub(super) fn of_eviction(view: &ShardView, key: &Key, is_degraded: bool) -> Opt
     in_partition(view, view.place(key).ok()?.partition, key.bucket, is_degraded)
 }
 
-/// The same for the keys that a bucket has in a partition. `is_degraded` = some replica is slow.
+/// Like `of_eviction`, for the keys that a bucket has in a partition. `is_degraded` is set if some
+/// replica is slow.
 pub(super) fn in_partition(
     view: &ShardView,
     id: PartitionId,

@@ -45,9 +45,10 @@ use hand::{Found, Hand};
 use uses::Uses;
 use window::{Start, Window};
 
-/// Time between two looks at the pressure on an idle shard, in milliseconds.
+/// Time between two checks of the pressure on an idle shard, in milliseconds.
 const CHECK_MS: u64 = 250;
-/// The same while writes wait, because no input says that a compaction has made room.
+/// The shorter interval that applies while writes wait, because no input says that a compaction has
+/// made room.
 const HELD_CHECK_MS: u64 = 10;
 /// Pause when there is nothing to evict, and after a failure, in milliseconds.
 const PAUSE_MS: u64 = 50;
@@ -68,7 +69,7 @@ pub(crate) struct Evictor {
     /// The tokens in `reading` and `deleting`.
     chosen: BTreeSet<Token>,
     collecting: Collecting,
-    /// What all of those will free.
+    /// What the chosen keys will free.
     expected: Weight,
     /// The hand rests until then.
     resume: Mono,
@@ -77,8 +78,8 @@ pub(crate) struct Evictor {
     is_stuck: bool,
     /// Until when evictions count as making progress.
     working_until: Mono,
-    /// Whether memory is nearly full although they do. Any shard may coordinate a write of this
-    /// one's keys, so the node should then start no heavy writes.
+    /// Whether memory is nearly full although evictions make progress. Any shard may coordinate a
+    /// write of this shard's keys, so the node should then start no heavy writes.
     pub(crate) is_outpaced: bool,
     timer: Option<Mono>,
     /// The keys evicted since startup.
@@ -101,7 +102,7 @@ struct Deletion {
     record: Weight,
     pages: Pages,
     start: Start,
-    /// When it is forgotten if no reply has come.
+    /// When the deletion is forgotten if no reply has come.
     deadline: Mono,
 }
 
@@ -110,13 +111,13 @@ impl Evictor {
         self.timer
     }
 
-    /// Whether it has nothing to do, as in a cluster without evicting buckets.
+    /// Whether the evictor has nothing to do, as in a cluster without evicting buckets.
     #[inline]
     pub(crate) fn is_off(&self, view: &ShardView) -> bool {
         self.timer.is_none() && !view.has_evicting_buckets()
     }
 
-    /// Notes the keys that a request uses. Returns it unless it must wait for evictions.
+    /// Notes the keys that a request uses. Returns the request unless it must wait for evictions.
     pub(crate) fn admit(
         &mut self,
         cx: &mut Context<'_>,

@@ -10,7 +10,7 @@ const SIZE_FIRST: u64 = 16;
 const SIZE_MIN: u64 = 8;
 /// The time that a delete should take within one site, in milliseconds.
 const TARGET_MS: u64 = WRITE_TIMEOUT_MS as u64 / 4;
-/// It gets so many round trips to the farthest site on top.
+/// The round trips to the farthest site that are added to `TARGET_MS`.
 const ROUND_TRIPS: u64 = 3;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Window {
 pub(super) struct Start {
     at: Mono,
     size: u64,
-    /// The deletes under way, with itself.
+    /// The deletes under way, including this one.
     load: u64,
     target_ms: u64,
 }

@@ -1,5 +1,5 @@
-//! The event `expired`. Expiry is no write, so every replica keeps a timer for each key that will
-//! become absent, and the first reachable one of the replica set publishes the event.
+//! The event `expired`. Expiry is not a write, so every replica keeps a timer for each key that
+//! will become absent, and the first reachable one of the replica set publishes the event.
 //!
 //! Unlike the purge schedule, this one is exact: every put moves or cancels the timer of its token.
 //! So a put that finds its timer due has replaced an expired value, which is announced then.
@@ -36,7 +36,7 @@ pub(crate) struct Expiries {
 struct Put {
     key: Key,
     absent_at_ms: Option<u64>,
-    /// Whether it comes straight from a write, and not from a repair or a copy.
+    /// Whether the put comes straight from a write, and not from a repair or a copy.
     is_fresh: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Keyspace notifications: publishes what happens to keys, to the subscribers of all nodes.
 //!
-//! Each event has one source. For a write that is the node that led it, at the moment when it is
-//! acknowledged: `replication/key_events.rs` names the events of plain writes, and
+//! Each event has one source. For a write, the source is the node that led it, at the moment when
+//! it is acknowledged: `replication/key_events.rs` names the events of plain writes, and
 //! `redis/eval/keyspace/journal.rs` those of the log. For an expiry it is the first reachable
 //! replica (`expiry.rs`). Events then travel as a broadcast, one for each turn, and so arrive at
 //! most once.

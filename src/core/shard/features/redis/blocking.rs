@@ -36,7 +36,7 @@ pub(crate) struct BlockingOp {
     origin: Origin,
     /// The options of the client's request.
     request: Request,
-    /// The command as its next attempt is to be.
+    /// The command to send in the next attempt.
     statement: Statement,
     /// The parts that have not been tried, the next one last.
     parts: Vec<Part>,

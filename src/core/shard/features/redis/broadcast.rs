@@ -39,11 +39,12 @@ pub(crate) struct BroadcastOp {
 #[derive(Debug)]
 enum Total {
     Sum(i64),
-    /// With their bytes in a reply.
+    /// A set of names, and the bytes that they take in a reply.
     Names(BTreeSet<Bytes>, usize),
-    /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. It travels as a null.
+    /// The names have passed [`TOPIC_LIST_BYTES_MAX`]. This result is sent as a null.
     TooManyNames,
-    /// With the number of shards that are still missing. Unless that is 0, it travels as a null.
+    /// A subscription filter, and the number of shards that it still lacks. An incomplete filter is
+    /// sent as a null.
     Filter(Filter, u16),
 }
 
@@ -195,7 +196,7 @@ impl BroadcastOp {
         })
     }
 
-    /// The same for a broadcast to which this shard's answers are known.
+    /// Starts a broadcast to which this shard's own answers are the given `sums`.
     pub(crate) fn begin_with_sums(
         cx: &mut Context<'_>,
         (redis, origin): (&mut Redis, Origin),
@@ -206,7 +207,7 @@ impl BroadcastOp {
         Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
     }
 
-    /// The same if its one answer is a set of names.
+    /// Starts a broadcast to which this shard's one answer is the given set of `names`.
     pub(crate) fn begin_with_names(
         cx: &mut Context<'_>,
         (redis, origin): (&mut Redis, Origin),

@@ -15,7 +15,7 @@ const LENGTHS: u16 = 64;
 const HASHES: u32 = 32 * 1024 - 64;
 const HASH_START: u32 = 0x811c_9dc5;
 
-/// It has no bytes until a bit is set.
+/// The bits of the filter. The vector is empty until a bit is set.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter(Vec<u8>);
 

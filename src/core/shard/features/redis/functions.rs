@@ -36,7 +36,7 @@ const NODE_SHARE: u64 = 1 << 16;
 pub(super) struct Functions {
     version: Vec<u8>,
     attachments: BTreeMap<Vec<u8>, Bytes>,
-    /// From this time on, one call reads them again while the others still use the copy.
+    /// From this time on, one call reads the libraries again while the others still use the copy.
     renew_at: Mono,
     until: Mono,
     /// Counts revocations, so that a read which one has overtaken grants no lease.

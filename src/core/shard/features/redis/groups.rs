@@ -1,8 +1,9 @@
 //! Group commit for scripts across partitions that have the same first key.
 //!
 //! Such scripts would take turns on that key, each with a two-phase commit. So while one is under
-//! way, those that arrive at its shard form a *group*, which then runs as one transaction. That
-//! begins after all of them have arrived and ends before any is answered, so their order is valid.
+//! way, those that arrive at its shard form a *group*, which then runs as one transaction. The
+//! transaction begins after all of them have arrived and ends before any is answered, so their
+//! order is valid.
 //!
 //! The rules of a pipeline's runs apply (`wire/pipeline/runs.rs`). After a refusal, which has
 //! applied nothing, each member runs alone. An unknown outcome is that of all members.
@@ -23,7 +24,8 @@ use crate::time::Mono;
 /// The longest that a group waits for the one before it, in milliseconds.
 const WAIT_MS_MAX: u64 = 1_000;
 /// A group's keys stay locked for a round after its reply, so the next group loses little by
-/// waiting for those clients: for this part of the time that they took, up to a limit.
+/// waiting for that group's clients. It waits for the time that they took divided by this number,
+/// up to a limit.
 const LINGER_DIVISOR: u64 = 8;
 const LINGER_MS_MAX: u64 = 20;
 /// The most keys that a script in a group may declare.

@@ -65,7 +65,7 @@ pub(crate) struct Grants {
     /// The number of subscriptions so far, and of those whose announcement has begun.
     made: u64,
     begun: u64,
-    /// The bits of the others.
+    /// The bits of the subscriptions whose announcement has not begun.
     unannounced: BTreeSet<u16>,
     /// The announcements in progress, each by the number of subscriptions before it.
     open: BTreeSet<u64>,
@@ -263,7 +263,7 @@ fn send(
     cx.send(Seq(0), node, Message::Forward { call, partition: PartitionId(shard), request });
 }
 
-/// The answer to that notice, unless it was refused.
+/// The answer to a notice from `send`, unless it was refused.
 fn answer_in(message: Message) -> Option<Value> {
     let Message::ForwardReply { mut reply, .. } = message else { return None };
     legacy::decode_result(&mut reply);

@@ -65,17 +65,17 @@ pub(crate) struct TransactionOp {
 
 #[derive(Debug)]
 enum Stage {
-    /// It runs here, once its reads are done and the shard has time for it.
+    /// The transaction runs here, once its reads are done and the shard has time for it.
     Preparing(Preparation),
     /// The keys of a convergent bucket are being read and written.
     Merging(Box<Block>),
-    /// The log or a batch is applying it. The result is known already if it ran here.
+    /// The log or a batch is applying the transaction. The result is known already if it ran here.
     Committing(Option<Evaluated>),
     /// The replicas are asked whether an earlier try was a batch.
     Recalling(Preparation),
-    /// It runs across partitions.
+    /// The transaction runs across partitions.
     Spanning,
-    /// It is committed, and its messages are on their way.
+    /// The transaction is committed, and its messages are on their way.
     Publishing(Evaluated),
 }
 
@@ -471,7 +471,7 @@ impl TransactionOp {
                 });
             }
             Err(Stop::Unlisted) if cx.view.has_primary() => {
-                // Any key takes it to the primary.
+                // Any key routes the transaction to the primary.
                 transaction.keys.push(transaction.bucket.key(bytes::Bytes::new()));
                 return self.submit(cx, transaction).map(|()| None);
             }

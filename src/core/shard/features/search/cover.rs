@@ -41,7 +41,7 @@ pub(super) struct Cover {
     partitions: Vec<Progress>,
     /// The unanswered requests, by their index.
     requests: BTreeMap<usize, Outstanding>,
-    /// When each of them left. Abandoned ones stay, because a late answer shows the load.
+    /// When each request was sent. Abandoned requests stay, because a late answer shows the load.
     sent: BTreeMap<usize, Mono>,
     /// Which replicas may search a partition.
     one: Demand,
@@ -55,9 +55,9 @@ pub(super) struct Assignment {
     pub(super) request_index: usize,
     pub(super) node: NodeId,
     pub(super) partitions: Vec<PartitionId>,
-    /// Whether the node has not yet answered for some of them in this search.
+    /// Whether the node has not yet answered for some of these partitions in this search.
     pub(super) is_new: bool,
-    /// The events that it must have, and is not known to.
+    /// The events that the node must have, and is not known to have.
     pub(super) wanted: Clocks,
 }
 
@@ -163,7 +163,7 @@ impl Cover {
         }
     }
 
-    /// Gives more time to late nodes that are only busy. Half of it is kept for another node.
+    /// Gives more time to late nodes that are only busy. Half of the time is kept for another node.
     pub(super) fn excuse_busy(&mut self, cx: &Context<'_>) {
         let now = cx.now.mono;
         for (index, &sent) in &self.sent {

@@ -38,7 +38,7 @@ pub(crate) struct IndexFeed {
     partitions: BTreeSet<PartitionId>,
     /// Each item with the put that must be durable first. It also waits for those before it.
     pub(super) queue: VecDeque<(Seq, Feed)>,
-    /// The index bounds their number.
+    /// The reads of texts in progress. The index bounds their number.
     pub(super) texts: Vec<TextRead>,
     asks: Vec<Job>,
     recheck_at: Option<Mono>,
@@ -52,7 +52,7 @@ pub(crate) struct PageOp {
 }
 
 impl IndexFeed {
-    /// Whether it needs to see puts.
+    /// Whether the feed needs to see puts.
     pub(crate) fn is_active(&self) -> bool {
         !self.partitions.is_empty() || !self.texts.is_empty()
     }

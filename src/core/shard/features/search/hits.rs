@@ -45,7 +45,7 @@ pub(super) struct Checker {
     read: Vec<(Candidate, Vec<Entry>)>,
     bytes: usize,
     result: Hits,
-    /// Those of the last ranking.
+    /// The details of the last ranking.
     details: Details,
 }
 

@@ -83,7 +83,8 @@ impl TextRead {
             Err(Miss::Cold) => return feed.texts.push(self),
             result => result.ok(),
         };
-        // It follows the changes that it reflects, and so waits until they are durable.
+        // The text is queued behind the changes that it reflects, and so waits until they are
+        // durable.
         let text = Feed::Text(self.partition, self.key, document);
         feed.queue.push_back((Seq(0), text));
     }
@@ -111,7 +112,7 @@ impl TextRead {
         Ok(Document::new(self.key.clone(), &object))
     }
 
-    /// The same for a split convergent collection.
+    /// Builds the search document of a split convergent collection.
     fn document_of_chunks(&mut self, cx: &mut Context<'_>, head: Object) -> Result<Document, Miss> {
         let head = cx
             .partitions

@@ -1,7 +1,8 @@
 //! Decides whether a MULTI of unconditional writes is a batch, which is atomic but not isolated.
 //!
-//! It is one if its level asks for no majority of all replicas. So is the retry of a MULTI that
-//! was a batch before the upgrade to feature level 5, because no log knows that request id.
+//! Such a MULTI is a batch if its level does not need a majority of all replicas. So is the retry
+//! of a MULTI that was a batch before the upgrade to feature level 5, because no log knows that
+//! request id.
 
 use crate::api::{Fault, Reply, Request, RequestId};
 use crate::hash::Key;

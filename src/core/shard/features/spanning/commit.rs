@@ -1,8 +1,8 @@
 //! The rounds that follow the evaluation of an attempt.
 //!
-//! One that writes nothing checks that its keys are unchanged, which needs no disk. Any other is
-//! prepared in all partitions at once, decided at its home, and then resolved. The client usually
-//! gets its reply before that last round, because reads of a locked key wait.
+//! An attempt that writes nothing checks that its keys are unchanged, which needs no disk. Any
+//! other attempt is prepared in all partitions at once, decided at its home, and then resolved. The
+//! client usually gets its reply before that last round, because reads of a locked key wait.
 //!
 //! A replica that has lost its disk makes up for its locks only for `PREPARE_MS_MAX`. So an attempt
 //! that was slow to prepare checks its keys once more when all are locked. That finds any plain
@@ -28,8 +28,8 @@ use crate::shard::protocol::steps::{Action, Home, Part, Permit, Resolution, Step
 use crate::shard::view::Demand;
 use crate::time::Mono;
 
-/// A transaction with more work replies only when it is applied, or its client's next read could
-/// time out. In milliseconds.
+/// A transaction with more than this many milliseconds of work replies only once it is applied.
+/// Otherwise its client's next read could time out.
 const QUICK_WORK_MS_MAX: u64 = 200;
 
 /// What the attempts of a transaction share.
@@ -39,7 +39,7 @@ type Shared<'a> = (&'a Subject, &'a mut Rounds);
 pub(super) struct Commit {
     phase: Phase,
     home: Home,
-    /// `None` once the client has it.
+    /// The reply; `None` once the client has it.
     reply: Option<Reply>,
     published: Vec<(Bytes, Bytes)>,
     events: Vec<(PartitionId, Dot)>,

@@ -49,11 +49,13 @@ pub(crate) struct SpanningOp {
 #[derive(Debug)]
 enum Goal {
     Run,
-    /// It keeps plain writes away from the keys, for the next attempt.
+    /// The attempt keeps plain writes away from the keys, for the next attempt.
     Lock,
-    /// It stores for retries that a watched key has changed, unless an earlier try has committed.
+    /// The attempt records, for retries, that a watched key has changed, unless an earlier try has
+    /// committed.
     RecordWatchFailure,
-    /// It waits until an earlier try is applied, and finds the events for the client's session.
+    /// The attempt waits until an earlier try is applied, and finds the events for the client's
+    /// session.
     Replay(Box<Reply>),
 }
 
@@ -314,7 +316,7 @@ impl SpanningOp {
                 matches!(&setback, Setback::Failed(it) if it.outcome() != Outcome::Refused);
             let shared = (&self.subject, &mut self.rounds);
             if let Some(reply) = commit.irrevocable_reply(cx, shared, is_unknown) {
-                // The leaders finish it.
+                // The leaders finish the transaction.
                 self.answer(cx, reply);
                 return None;
             }

@@ -48,11 +48,11 @@ struct Run<'a, 'c> {
     cx: &'a mut Context<'c>,
     fetches: &'a Fetches,
     page_bytes: usize,
-    /// The pages that it lacks.
+    /// The pages that the run lacks.
     cold: BTreeSet<PageId>,
     /// The size of the collections that move to another partition.
     moved_bytes: usize,
-    /// Set if it has missed a key.
+    /// Set if the run has missed a key.
     reach: Reach,
 }
 

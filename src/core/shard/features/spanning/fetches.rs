@@ -82,7 +82,7 @@ impl Fetches {
         self.needs.is_empty()
     }
 
-    /// The number of keys that it has or needs.
+    /// The number of keys that the attempt has or needs.
     pub(super) fn key_count(&self) -> usize {
         self.keys.len() + self.needs.values().map(|need| need.keys.len()).sum::<usize>()
     }

@@ -35,7 +35,8 @@ const PATIENCE_ROUND_TRIPS: u64 = 6;
 /// The keys and the bytes that a slow cluster handles in a millisecond.
 const KEYS_PER_MS: usize = 10;
 const BYTES_PER_MS: usize = 2_000;
-/// The same for a partition, whose log may need an election first, in milliseconds.
+/// The time that a slow cluster needs for each partition, whose log may need an election first, in
+/// milliseconds.
 const PARTITION_MS: usize = 5;
 /// The most that the size of a transaction adds to its time, in milliseconds.
 const ALLOWANCE_MS_MAX: u64 = 100_000;
@@ -51,9 +52,9 @@ pub(super) struct Rounds {
     /// The options of the client's request.
     pub(super) request: Request,
     began: Mono,
-    /// When it last waited in line, or else when it began.
+    /// When the transaction last waited in line, or else when it began.
     queued_at: Mono,
-    /// The time that it may need because of its size, in milliseconds.
+    /// The time that the transaction may need because of its size, in milliseconds.
     work_ms: u64,
     /// The longest round so far, in milliseconds.
     slowest_ms: u64,
@@ -62,7 +63,7 @@ pub(super) struct Rounds {
     /// The unanswered steps that are yet to be sent, and the weight of the others.
     backlog: VecDeque<(PartitionId, Step)>,
     sent_bytes: usize,
-    /// The partitions in which it may have a reservation or an intent.
+    /// The partitions in which the transaction may have a reservation or an intent.
     participants: BTreeMap<PartitionId, Participant>,
 }
 
@@ -74,7 +75,7 @@ struct Participant {
     sent_bytes: usize,
     /// When the current attempt last sent a step there.
     contacted: Option<Mono>,
-    /// The last intent that it has waited for there, and since when.
+    /// The last intent that the transaction has waited for in this partition, and since when.
     obstacle: Option<(AttemptId, Mono)>,
 }
 
@@ -107,7 +108,7 @@ impl Rounds {
         self.work_ms
     }
 
-    /// What its size adds to timeouts, which must hold on a busy machine too.
+    /// What the transaction's size adds to timeouts, which must hold on a busy machine too.
     fn allowance_ms(&self) -> u64 {
         (4 * self.work_ms).min(ALLOWANCE_MS_MAX)
     }
@@ -142,7 +143,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// It still waits in line in a partition. Fails if the same intent has stopped that for long.
+    /// Records that the transaction still waits in line in a partition. Fails if one intent has
+    /// blocked that line for too long.
     pub(super) fn on_queued(
         &mut self,
         partition: PartitionId,
@@ -161,7 +163,8 @@ impl Rounds {
         usual_ms.max(self.request.left_ms.into()) + self.allowance_ms()
     }
 
-    /// How long others must wait for its next step. An attempt that was too slow extends that.
+    /// How long others must wait for this transaction's next step. An attempt that was too slow
+    /// extends the wait.
     fn patience_ms(&self, cx: &Context<'_>) -> u64 {
         let distance_ms = PATIENCE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
         // Up to two further rounds follow a slow prepare (`commit.rs`).
@@ -306,7 +309,7 @@ impl Rounds {
         self.participants.values_mut().for_each(|it| it.contacted = None);
     }
 
-    /// Gives the steps that follow the client's reply time of their own.
+    /// Restarts the timeout for the steps that follow the reply to the client.
     pub(super) fn restart_clock(&mut self, cx: &Context<'_>) {
         let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false);
         (self.began, self.request.left_ms) = (cx.now.mono, left_ms);

@@ -1,9 +1,9 @@
 //! Guesses the further keys of a script that stops at each key which it has missed.
 //!
-//! A run takes a missing key for absent, and many scripts then fail, for example by adding `nil` to
-//! a sum. They would need a round and a run for each key. So an extra run, whose result is dropped,
-//! gets for each missing key the value of an earlier one with a similar name. It may go a few times
-//! as far as the real run, so all runs together take linear time.
+//! A run treats a key that was not fetched as absent, and many scripts then fail, for example by
+//! adding `nil` to a sum. They would need a round and a run for each key. So an extra run, whose
+//! result is dropped, gets for each missing key the value of an earlier one with a similar name. It
+//! may go a few times as far as the real run, so all runs together take linear time.
 
 use std::collections::BTreeSet;
 

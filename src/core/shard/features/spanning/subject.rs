@@ -13,11 +13,12 @@ use crate::shard::protocol::steps::{Action, AttemptId, RequestName, Step, Wanted
 pub(super) struct Subject {
     pub(super) command: Command,
     pub(super) partitions: u16,
-    /// The first key that it names, whose partition is the home. A retry names the same one.
+    /// The first key that the transaction names, whose partition is the home. A retry names the
+    /// same one.
     pub(super) first: Key,
-    /// `None` if it only reads.
+    /// `None` if the transaction only reads.
     pub(super) name: Option<RequestName>,
-    /// What it needs of its keys.
+    /// What the transaction needs of its keys.
     pub(super) wanted: Wanted,
     pub(super) registration: Option<Registration>,
 }
@@ -55,7 +56,7 @@ impl Subject {
         self.first.token.partition(self.partitions)
     }
 
-    /// Whether the client may send it again, and must then get the same result.
+    /// Whether the client may send the transaction again, and must then get the same result.
     pub(super) fn has_given_id(&self) -> bool {
         self.name.is_some_and(|name| name.id.is_given())
     }

@@ -52,7 +52,7 @@ struct Lease {
     sent: u64,
     confirmed: u64,
     required: u64,
-    /// How many must be in effect by when.
+    /// How many updates must be in effect, and by when.
     awaited: Option<(u64, Mono)>,
     reports: Sequence<Report>,
     first: Option<FirstReport>,

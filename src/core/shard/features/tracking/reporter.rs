@@ -26,7 +26,7 @@ pub(super) struct Reporter {
     grants: BTreeMap<Peer, Grant>,
     /// The tokens of all grants.
     watched: usize,
-    /// When it looks for expired leases. Changes are recorded for as long as this is set.
+    /// When the reporter looks for expired leases. Changes are recorded for as long as this is set.
     pub(super) due: Option<Mono>,
 }
 

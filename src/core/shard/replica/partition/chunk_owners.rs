@@ -1,7 +1,8 @@
 //! The collections that have chunks on a shard, and which of them need a sweep.
 //!
-//! A collection does after a delete, after a chunk has arrived that its head does not account for,
-//! and after as many changes as it has members. So sweeps add a constant to the cost of a write.
+//! A collection needs a sweep after a delete, after a chunk has arrived that its head does not
+//! account for, and after as many changes as it has members. So sweeps add a constant to the cost
+//! of a write.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub(crate) struct Owners {
 
 #[derive(Debug, Default)]
 pub(crate) struct Owner {
-    /// Those of the last head that was put or read.
+    /// The spans of the last head that was put or read.
     pub(crate) spans: Spans,
     /// The members that the last sweep has found in the chunks, and the changes since it began.
     pub(crate) members: usize,

@@ -11,8 +11,9 @@ use crate::shard::replica::{Duty, Minted, Record, Write, WriteEffect};
 use crate::time::Hlc;
 
 impl Partition {
-    /// The record in which `change` has edited the entries of a key, if it returns `true`. It must
-    /// if it takes a dot, and the record must then be put in the same step.
+    /// Lets `change` edit the entries of a key, and returns the new record if `change` returns
+    /// `true`. If `change` takes a dot, it must return `true`, and the record must be put in the
+    /// same step.
     pub(crate) fn rewrite(
         &mut self,
         (key, stored): (Key, &Object),
@@ -56,8 +57,8 @@ impl Partition {
         record_resets(&mut object.entries, gone, time, || self.add_dot(dots));
     }
 
-    /// Completes the merge of a chunk that held `before`. If that has replaced a share which was
-    /// deleted with its head, this is the last chance to record how far the delete had seen it.
+    /// Completes the merge of a chunk that held `before`. If the merge has replaced a share which
+    /// was deleted with its head, this is the last chance to record how far the delete had seen it.
     pub(crate) fn keep_resets(
         &mut self,
         record: &mut Record,

@@ -7,7 +7,7 @@
 //! dropping an event too early costs time but never data.
 //!
 //! Each log has an equal share of the node's budget, and a busy one borrows what the other logs of
-//! its shard leave unused. It gives that back in the anti-entropy round after they need it.
+//! its shard leave unused. When they need the room, it is returned in the next anti-entropy round.
 //!
 //! Source: the "dot-key map" of Goncalves et al., "DottedDB", SRDS 2017.
 
@@ -36,7 +36,7 @@ pub(crate) struct DotLog {
     events: VecDeque<Event>,
     /// The other replicas. If there are none, nothing is logged.
     pub(crate) others: ReplicaMask,
-    /// Its share: the number of events that it can hold without borrowing.
+    /// This log's share: the number of events that it can hold without borrowing.
     max: usize,
     /// Replicas that may lack events missing from this log: those from before startup, and those
     /// evicted early.
@@ -95,7 +95,7 @@ impl DotLog {
         Self { others, max, ..Self::default() }
     }
 
-    /// The partition has other holders now, and nothing is known of what they have.
+    /// Switches to a new list of holders, and forgets which events the holders are known to have.
     pub(crate) fn renumber(&mut self, holders: &[NodeId], me: NodeId) {
         self.others = Self::new(holders, me, self.max).others;
         self.incomplete_for = self.others;
@@ -153,12 +153,13 @@ impl DotLog {
         );
     }
 
-    /// The number of its events, and its share.
+    /// The number of events in this log, and the log's share of the budget.
     pub(crate) fn usage(&self) -> (usize, usize) {
         (self.events.len(), self.max)
     }
 
-    /// Evicts up to `excess` borrowed events and subtracts them, and frees unused memory.
+    /// Evicts up to `excess` borrowed events and subtracts their number from `excess`. Also frees
+    /// unused memory.
     pub(crate) fn give_back(&mut self, excess: &mut usize) {
         let before = self.events.len();
         self.evict_down_to(before.saturating_sub(*excess));
@@ -166,7 +167,7 @@ impl DotLog {
         self.events.shrink_to(self.max.max(2 * self.events.len()));
     }
 
-    /// Never evicts within the share.
+    /// Evicts events until `length` are left, but never shrinks the log below its share.
     fn evict_down_to(&mut self, length: usize) {
         while self.events.len() > length.max(self.max) {
             sometimes!("the dot log evicted events that a replica lacked");

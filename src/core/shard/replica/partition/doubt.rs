@@ -2,8 +2,8 @@
 //!
 //! A leader replies as soon as an entry is decided, which the other replicas hear only later. So a
 //! quorum read may meet nothing of an acknowledged write but one replica's vote. That replica is
-//! *in doubt* about the keys of the entry, and answers for them once it knows the entry's fate. One
-//! that has lost its record, or not read it yet, is in doubt about every key.
+//! *in doubt* about the keys of the entry, and answers for them once it knows the entry's fate. A
+//! replica that has lost its acceptor record, or not read it yet, is in doubt about every key.
 //!
 //! Doubt also holds back scans and counts of the partition, but never a read at `one` or `local`.
 //! If the leader is silent for 250 ms meanwhile, the replica takes over.
@@ -29,9 +29,9 @@ pub(crate) const REPLICAS_MIN: usize = 3;
 /// What a replica cannot vouch for.
 #[derive(Debug, Default)]
 pub(crate) struct Doubt {
-    /// It does not know what it has voted for.
+    /// The replica does not know what it has voted for.
     pub(crate) is_total: bool,
-    /// Its vote, if the fate of that is open.
+    /// The entry that the replica voted for, while its outcome is unknown.
     pub(crate) entry: Option<Arc<LogEntry>>,
 }
 
@@ -44,7 +44,8 @@ struct HeldRead {
     from: NodeId,
     message: Message,
     since: Mono,
-    /// The vote that it has met. A later one cannot have been acknowledged before it arrived.
+    /// The vote that the request waits for. A later entry cannot have been acknowledged before the
+    /// request arrived.
     entry: Option<EntryId>,
 }
 
@@ -85,7 +86,7 @@ impl HeldReads {
         self.0.len()
     }
 
-    /// When the oldest arrived.
+    /// When the oldest request arrived.
     pub(crate) fn since(&self) -> Option<Mono> {
         self.0.first().map(|read| read.since)
     }

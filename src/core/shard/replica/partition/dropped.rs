@@ -1,6 +1,7 @@
 //! The large collections whose heads a replica has dropped, until the collector takes them.
 //!
-//! They only say where to look: the leader checks each, and periodic sweeps find the rest.
+//! This list only tells the collector where to look. The leader checks each collection, and
+//! periodic sweeps find the rest.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::api::collection::paged::{Generation, Head};
 use crate::causality::Entry;
 use crate::hash::Key;
 
-/// The most that are kept for one partition.
+/// The most heads that are kept for one partition.
 const HEADS_MAX: usize = 16 * 1024;
 
 /// Each generation with the key that owned it.

@@ -35,7 +35,7 @@ impl ExpiredKeys {
         }
     }
 
-    /// Removes a key, but not for a hint or a refusal, which has the same token.
+    /// Removes a key. Ignores hints and refusal records, which share the token of their key.
     #[inline]
     pub(crate) fn remove_key(&mut self, key: &Key) {
         if !key.bucket.is_internal() {

@@ -158,11 +158,11 @@ pub(crate) fn has_only_expired(object: &Object, unix_ms: u64) -> bool {
 
 #[derive(Debug, Default)]
 pub(crate) struct Horizon {
-    /// Values that have expired by this time may go.
+    /// Values that have expired by this time may be purged.
     pub(crate) until_ms: u64,
-    /// The dots of the metadata that may go, sorted.
+    /// The dots of the metadata that may be purged, sorted.
     pub(crate) metadata: Vec<Dot>,
-    /// If more must wait: the pause before the next attempt, in milliseconds.
+    /// If something cannot be purged yet: the pause before the next attempt, in milliseconds.
     pub(crate) retry_ms: Option<u64>,
 }
 

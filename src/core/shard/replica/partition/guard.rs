@@ -1,8 +1,8 @@
 //! The lock that one round of the consensus log has on its keys (`consensus/leader/guard.rs`).
 //!
-//! Rounds run one after the other, so a replica keeps only the newest guard. It ends when the log
-//! is applied up to the round's position, when the leader says that the round wrote nothing, or
-//! when the log answers a barrier that began after it.
+//! Rounds run one after the other, so a replica keeps only the newest guard. A guard ends when the
+//! log is applied up to the round's position, when the leader says that the round wrote nothing, or
+//! when the log answers a barrier that began after the guard.
 
 use smallvec::SmallVec;
 
@@ -22,15 +22,16 @@ pub(crate) struct Guards {
 
 #[derive(Debug)]
 struct Guard {
-    /// The ballot and the index of the round's entry, and the last dot of that once it is known.
+    /// The ballot and the index of the round's entry, and (in `last`) the entry's last dot once it
+    /// is known.
     position: (Ballot, u64),
     last: Option<Dot>,
-    /// Sorted.
+    /// The tokens of the locked keys, sorted.
     tokens: Vec<Token>,
     buckets: SmallVec<[BucketId; 2]>,
-    /// Its place among the locks of the partition.
+    /// The guard's place among the locks of the partition.
     number: u64,
-    /// The last barrier that began before it.
+    /// The last barrier that began before the guard.
     barrier: u32,
 }
 
@@ -39,7 +40,7 @@ struct Guard {
 enum BeforeStart {
     #[default]
     Nothing,
-    /// There may have been one, on any key.
+    /// There may have been a guard, on any key.
     Forgotten,
     Ended,
 }
@@ -102,7 +103,8 @@ impl Guards {
         }
     }
 
-    /// Ends a guard that the log has passed. It is `applied` up to this ballot and index, if known.
+    /// Ends a guard that the log has passed. The log is `applied` up to this ballot and index, if
+    /// known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
         let has_applied = |dot: Dot| clock.base_of(dot.actor) >= dot.seq;
         self.open.take_if(|it| applied >= Some(it.position) || it.last.is_some_and(has_applied));

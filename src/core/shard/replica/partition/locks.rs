@@ -28,7 +28,8 @@ pub(crate) struct Locks {
     newest: u64,
     /// The ledger is still on disk, or corrupt.
     pub(crate) is_unread: bool,
-    /// Until then, a transaction that was prepared before this start may still be locking keys.
+    /// Until this time, a transaction that was prepared before this start may still be locking
+    /// keys.
     pub(crate) unsure_until: Mono,
 }
 
@@ -134,7 +135,8 @@ impl Locks {
         }
     }
 
-    /// Frees what the log has passed. It is `applied` up to this ballot and index, if known.
+    /// Releases the locks that the log has passed. The log is `applied` up to this ballot and
+    /// index, if known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
         self.guards.release(clock, applied);
         let position = clock.log_position();

@@ -19,7 +19,8 @@ use crate::hash::{Key, Token};
 use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
 
-/// About the memory for one collection, and for each of its chunks and each member of its head.
+/// The approximate memory for one collection, and for each of its chunks and each member of its
+/// head.
 const COUNT_BYTES: usize = 2_048;
 const ITEM_BYTES: usize = 40;
 
@@ -73,7 +74,7 @@ impl MemberCounts {
         }
     }
 
-    /// Takes out the count of a collection. It must be kept again before anything is put.
+    /// Takes out the count of a collection. Return it with `keep` before anything is put.
     pub(crate) fn take(&mut self, key: &Key) -> Option<Box<MemberCount>> {
         self.remove(chunk_token(key, 0)).filter(|count| count.key == *key)
     }
@@ -129,7 +130,8 @@ impl MemberCount {
         if self.stale.is_empty() { Ok(self.total) } else { Err(self.stale.len()) }
     }
 
-    /// Takes the head, with its context filled, and those of the chunks `read` that exist.
+    /// Updates the count from the head, whose context is filled, and from the chunks numbered
+    /// `read`. `chunks` holds those of them that exist.
     pub(crate) fn update(&mut self, head: &Object, read: &[u16], chunks: Vec<(Key, Object)>) {
         self.compare_head(head);
         for number in read {

@@ -1,7 +1,7 @@
 //! One replica of one partition: its clock, and how it applies local and replicated writes.
 //!
 //! Invariants: the clock gains a dot in the same step that puts the object reflecting it (I1), so
-//! clocks are folds over the log. Each dot is minted once: the actor is new at every start, and its
+//! clocks are folds over the WAL. Each dot is minted once: the actor is new at every start, and its
 //! sequence number only grows (I2).
 
 pub(crate) mod chunk_owners;
@@ -79,7 +79,8 @@ pub(crate) struct Partition {
     /// The number of the last dot minted under `actor`.
     minted: u64,
     /// The newest put when events last left the dot log because all other replicas had them. A
-    /// session may forget them only once it is durable: until then, this replica can lose them.
+    /// session may forget them only once this put is durable: until then, this replica can lose
+    /// them.
     settled_at: Seq,
     /// The partition's newest put. It must be durable before the whole clock is reported.
     newest: Seq,
@@ -100,20 +101,23 @@ pub(crate) struct Partition {
     /// While rebuilding a partition that this process gave up intact: its clock at that time, which
     /// completes the contexts of the records that are left from then.
     pub(crate) former_clock: Option<PartitionClock>,
-    /// While a ring change copies it here: the events that the WAL claims from an earlier time.
-    /// The next start claims them again, so the copy must include every one that still exists.
+    /// While a ring change copies the partition here: the events that the WAL claims from an
+    /// earlier time. The next start claims them again, so the copy must include every one that
+    /// still exists.
     pub(crate) claimed: Option<Box<PartitionClock>>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
     /// merged object did not know. Only another replica can say what that version replaced. A
     /// comparison adds the keys on which its sources differ although no clock shows it.
     pub(crate) unconfirmed: BTreeSet<Key>,
-    /// Those of them that have gained a sibling, which that version may once have replaced. Their
-    /// repair mints an event, because a feed's cursor may already cover the sibling's dot.
+    /// The keys of `unconfirmed` that have gained a sibling, which the version without a context
+    /// may once have replaced. Their repair mints an event, because a feed's cursor may already
+    /// cover the sibling's dot.
     revived: BTreeSet<Key>,
-    /// While rebuilding: it has a version that lost its context and that the replicas asked so far
-    /// do not know. Any other holder may be the only one that knows what it replaced.
+    /// While rebuilding: the replica has a version that lost its context and that the replicas
+    /// asked so far do not know. Any other holder may be the only one that knows what that version
+    /// replaced.
     pub(crate) has_orphans: bool,
-    /// A write that it had no room for, and a node that had.
+    /// A write that this replica had no room for, and a node that has the write.
     pub(crate) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.
     pub(crate) doubt: Doubt,
@@ -146,7 +150,7 @@ impl Partition {
         self.obstacle(duty).is_none()
     }
 
-    /// The condition that forbids such a duty.
+    /// The condition of the replica's data that forbids `duty`, if any.
     #[inline]
     pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
         duty.rule().forbidden_by.iter().copied().find(|condition| match condition {
@@ -421,8 +425,9 @@ impl Partition {
         match stored {
             Some(stored) if planted(Bug::ReceiveWithoutFill) => stored,
             Some(stored) if planted(Bug::ExpiryResurrected) && object.has_expiry() => stored,
-            // Such a tombstone may not cover all that was deleted. If it covers every version of
-            // the sender, the sender's context covers what those had replaced.
+            // A tombstone that has lost its context may not cover all that was deleted. If it
+            // covers every version of the sender, the sender's context covers what those versions
+            // had replaced.
             Some(stored)
                 if stored.entries.is_empty()
                     && self.has_lost_context(key.token)
@@ -443,8 +448,8 @@ impl Partition {
 
     /// The key's record without the values that had expired by a horizon, and without the context
     /// that the clock now covers; `None` if there is nothing to remove. The clock also covers the
-    /// removed values, so other replicas cannot bring them back. It may mint a dot, so a record
-    /// that removes a value must be put in the same step.
+    /// removed values, so other replicas cannot bring them back. A purge may mint a dot, so a
+    /// record that removes a value must be put in the same step.
     pub(crate) fn purged(
         &mut self,
         key: Key,

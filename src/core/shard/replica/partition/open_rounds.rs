@@ -14,10 +14,10 @@ use crate::hash::Token;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::consensus::{Append, Ballot, LogEntry, Phase, ReadSet};
 
-/// The most that are kept. Only the newest can be undecided, with two reads and one entry.
+/// The most rounds that are kept. Only the newest can be undecided, with two reads and one entry.
 const ROUNDS_MAX: usize = 8;
 
-/// Sorted by position.
+/// The open rounds, sorted by position.
 #[derive(Debug, Default)]
 pub(crate) struct OpenRounds(Vec<Round>);
 
@@ -27,7 +27,7 @@ struct Round {
     position: (Ballot, u64),
     /// The last dot of its entry; `None` for a read.
     last: Option<Dot>,
-    /// The keys that it may give a value.
+    /// The keys to which the round may write a value.
     keys: SmallVec<[(Token, RoundId); 2]>,
 }
 

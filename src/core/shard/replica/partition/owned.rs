@@ -244,7 +244,7 @@ impl Partitions {
         table.put(Batch { records: [Box::new(record)].into(), group: None })
     }
 
-    /// Puts a record that is no event and that no other replica is sent, owned or not.
+    /// Puts a record that has no dot and is never replicated. Its partition need not be owned here.
     pub(crate) fn store_local(&mut self, table: &mut dyn Table, record: Record) {
         let (id, token, is_deleted) = (record.partition, record.key.token, record.object.is_void());
         if is_deleted {

@@ -4,8 +4,9 @@
 //! it stores a removal that no event is known to carry. Every object is then the join of the events
 //! in its replica's clock, and replicas with equal clocks show equal values; `laws.rs` checks that.
 //!
-//! A needless dot is harmless. It cannot cause an endless exchange, because each takes a version
-//! that this replica held, or an event that is new to it and still comes with a removed version.
+//! A needless dot is harmless. It cannot cause an endless exchange, because each new dot requires a
+//! version that this replica held, or an event that is new to it and still comes with a removed
+//! version.
 
 use super::Partition;
 use crate::causality::{ActorExt, Dot, Entry, Object, PartitionClock};
@@ -24,8 +25,8 @@ pub(super) struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// Whether a version is gone, and a replica that holds it may never hear of that. `removed` are
-    /// those that were held here.
+    /// Whether a version is gone, and a replica that holds it may never hear of the removal.
+    /// `removed` lists the versions that were held here.
     pub(super) fn needs_event(&self, removed: &[Dot], clock: &PartitionClock) -> bool {
         let mut ours = self.held.entries.iter().filter(|it| removed.binary_search(&it.dot).is_ok());
         let is_gone =
@@ -46,14 +47,14 @@ impl Merge<'_> {
         is_unseen || is_attempt || version.origin().is_some() && self.merged.ctx.has_retry_markers()
     }
 
-    /// Whether the sender's removals come with an event that the key has not seen. They may not
-    /// after a loss of data. The event of a bare tombstone follows by anti-entropy.
+    /// Whether the sender's removals come with an event that the key has not seen. After a loss of
+    /// data, that event may be missing. The event of a bare tombstone follows by anti-entropy.
     fn brings_event(&self) -> bool {
         let is_unseen = |dot: &Dot| dot.actor.is_log() || !self.held.ctx.covers(*dot);
         self.new_dots.is_none_or(|dots| dots.iter().any(is_unseen))
     }
 
-    /// Whether an event has removed a version of the sender here. A purge may have none, and a
+    /// Whether an event has removed a version of the sender here. A purge may have no event, and a
     /// context that covers a write before its leader has made it is forged.
     fn has_event_for(&self, version: &Entry, clock: &PartitionClock) -> bool {
         let actor = version.dot.actor;

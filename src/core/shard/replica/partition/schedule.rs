@@ -122,7 +122,8 @@ impl Schedule {
             let merged = [self.take_chunk(start), entries].concat();
             self.put_chunk(start, merged);
         } else if entries.capacity() > entries.len() + CHUNK_GROWTH {
-            // Copy it: the allocator keeps the whole block of a vector that shrinks a little.
+            // Copy the entries: the allocator keeps the whole block of a vector that shrinks a
+            // little.
             self.put_chunk(lowest, entries.clone());
         } else {
             self.put_chunk(lowest, entries);

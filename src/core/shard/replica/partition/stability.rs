@@ -1,23 +1,24 @@
-//! Finds out up to when a replica has every write, so that it can purge what depends on that.
+//! Stability checks: find the time up to which a replica has every write. Some purges must wait for
+//! that time.
 //!
 //! A purge removes a version for all replicas. That must not happen to a value whose expiry another
 //! site has extended, nor to the reset of a counter that a replica has not seen. A check notes the
-//! time and the clock. It is complete when enough replicas have reported a clock that covers that
-//! one, and this replica has every event that they reported.
+//! time and the clock. It is complete when enough replicas have reported a clock that covers the
+//! noted clock, and this replica has every event that they reported.
 
 use super::dot_log::{ReplicaMask, bit};
 use crate::causality::PartitionClock;
 use crate::time::{Mono, Now};
 
-/// After so many milliseconds a check starts again, because a reported event may be lost.
+/// After this many milliseconds a check starts again, because a reported event may be lost.
 const TIMEOUT_MS: u64 = 60_000;
 
 /// The checks of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Stability {
-    /// By a majority of each site, for expired values.
+    /// The checks that need a majority of each site, for expired values.
     pub(crate) of_majorities: Checks,
-    /// By every holder, for the metadata of convergent values.
+    /// The checks that need every holder, for the metadata of convergent values.
     pub(crate) of_all: Checks,
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct Checks {
 struct Check {
     began: Now,
     ours: PartitionClock,
-    /// The replicas that have reported a clock that covers `ours`, and the join of those.
+    /// The replicas that have reported a clock that covers `ours`, and the join of their clocks.
     answered: ReplicaMask,
     theirs: PartitionClock,
     heard: Mono,

@@ -23,8 +23,8 @@ pub(crate) enum Changed {
     Put(Seq, Records),
     /// The shard has taken over a partition.
     Owned(PartitionId, PartitionClock),
-    /// A partition has adopted other replicas' clocks. If its own has grown, no record carries the
-    /// new events.
+    /// A partition has adopted other replicas' clocks. If its own clock has grown, no record
+    /// carries the new events.
     Adopted {
         seq: Seq,
         id: PartitionId,

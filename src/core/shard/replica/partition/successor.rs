@@ -10,8 +10,8 @@ use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;
 
 impl Partition {
-    /// Does what [`Partition::absorb`] would do for such a write. `None` if the item is not one.
-    /// The stored object has these `siblings`, and must have no context.
+    /// Does what [`Partition::absorb`] would do for a write that needs no merge. Returns `None` for
+    /// any other item. The stored object has these `siblings`, and must have no context.
     pub(crate) fn absorb_successor(
         &mut self,
         siblings: &[Entry],

@@ -37,7 +37,7 @@ pub(crate) enum State {
 /// The part of the log over which the trees are torn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
-    /// How far the log was applied before.
+    /// How far the log was applied before the trees were torn.
     pub(crate) whole: Dot,
     /// The newest state from which a deletion has come. The clock may lack its dot.
     pub(crate) newest: Dot,
@@ -48,12 +48,12 @@ impl UndoLog {
         matches!(self.state, State::Unread(_) | State::Torn(_))
     }
 
-    /// Whether the trees are whole, but for parts of the entry with this last dot.
+    /// Whether the trees are whole, except for parts of the entry with this last dot.
     pub(crate) fn is_whole_before(&self, last: Dot) -> bool {
         !self.is_torn() || self.partial == Some(last)
     }
 
-    /// The position of the log to which it leads back, if the trees are torn.
+    /// The position of the consensus log that the undo log can restore, if the trees are torn.
     pub(crate) fn whole_position(&self) -> Option<Dot> {
         match self.state {
             State::Unread(_) => Some(Dot::default()),

@@ -32,7 +32,8 @@ pub(crate) enum Seen {
     These(Dots),
     /// Every version that this version vector covers.
     Upto(VersionVector),
-    /// The same, and the single writes that a token names.
+    /// Every version that a token's version vector covers, and the single writes that the token
+    /// names.
     Context(Box<CausalContext>),
 }
 
@@ -78,7 +79,7 @@ pub(crate) struct Minted {
     pub is_repeated: bool,
     /// Whether there was a live value before.
     pub existed: bool,
-    /// The winner among the values that it replaced.
+    /// The winner among the values that the write replaced.
     pub previous: Option<Bytes>,
     /// What the writer had seen; see [`Minted::context`].
     seen: Seen,
@@ -116,8 +117,8 @@ impl Minted {
 
     /// The context to return to the writer. It covers this write, and no sibling beside it.
     ///
-    /// It also keeps what the writer had seen, for a next leader that lacks this write: the newest
-    /// actor of each node, and the single writes that this `leader` could not replace.
+    /// The context also keeps what the writer had seen, for a next leader that lacks this write:
+    /// the newest actor of each node, and the single writes that this `leader` could not replace.
     pub(crate) fn context(&self, leader: &Partition) -> CausalContext {
         let object = match &self.effect {
             WriteEffect::Change(record) => &record.object,
@@ -213,8 +214,9 @@ impl Write {
 
     /// Makes a write without a context hide all versions that are `held`, for good.
     ///
-    /// It is stamped later than each of them, even one that a wrong clock dated in the future. If
-    /// it expires it also supersedes each of them, because a losing sibling would reappear then.
+    /// The write is timestamped later than each held version, even one that a wrong clock dated in
+    /// the future. If the write has an expiry, it also supersedes each of them, because a losing
+    /// sibling would reappear then.
     fn overwrite(&mut self, held: &Object, expiry_ms: u64) {
         if self.keeps_value || self.seen.vector().is_some() {
             return;
@@ -274,7 +276,7 @@ impl Seen {
         Ok(())
     }
 
-    /// Whether a write that has seen this replaces a sibling.
+    /// Whether a writer that has seen these versions replaces the sibling `entry`.
     pub(crate) fn replaces(&self, entry: &Entry) -> bool {
         match self {
             Self::All => true,

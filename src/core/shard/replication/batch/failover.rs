@@ -20,7 +20,7 @@ pub(super) fn late_since(cx: &Context<'_>, id: Option<RequestId>, key: &Key) -> 
         .then(|| Hlc::from_unix_ms(began_ms + 1))
 }
 
-/// Whether a refusal is about its node, and not about the batch.
+/// Whether a refusal is about the refusing node, and not about the batch.
 pub(crate) fn is_sickness(fault: &Fault) -> bool {
     may_succeed_elsewhere(fault) && !matches!(fault, Fault::RequestIdRefused { .. })
 }
@@ -38,8 +38,9 @@ pub(crate) fn needs_log(view: &ShardView, request: &Request, leaders: &KeyPlacem
     })
 }
 
-/// Makes the only possible leader of a batch treat it as a part of a logged one, which its
-/// coordinator may turn it into. Replicas then remember it for as long as it can be replayed.
+/// Makes a batch's only possible leader treat the batch as part of a logged batch, because the
+/// coordinator may turn it into one. Replicas then remember the batch for as long as it can be
+/// replayed.
 pub(super) fn remember_as_logged(request: &mut Request, leaders: &KeyPlacement) {
     if leaders.replica_set.len() == 1
         && request.request_id.is_some_and(|id| !id.is_given())
@@ -49,7 +50,7 @@ pub(super) fn remember_as_logged(request: &mut Request, leaders: &KeyPlacement) 
     }
 }
 
-/// Starts a batch that needs a log again. If its leader was silent, it `may_be_applied`.
+/// Restarts a batch as a logged batch. `may_be_applied` is set if its leader was silent.
 pub(crate) fn log_instead(
     cx: &mut Context<'_>,
     origin: Origin,

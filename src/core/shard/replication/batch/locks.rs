@@ -1,5 +1,5 @@
 //! Key locks for batches: a shard locks its keys of a batch until every shard has locked its own,
-//! then writes them as one part of an atomic log group.
+//! then writes them as one part of an atomic WAL group.
 //!
 //! Invariants: a batch locks its shards in ascending order, and a shard locks its keys one by one
 //! in ring order. All batches on a node thus use the same lock order and cannot deadlock. Each key
@@ -56,7 +56,7 @@ pub(crate) struct Address {
 #[derive(Debug)]
 struct Part {
     address: Address,
-    /// Whether it is a part of a logged batch.
+    /// Whether these keys belong to a logged batch.
     is_logged: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
@@ -182,7 +182,7 @@ impl BatchLocks {
         self.changes().any(|change| change.partition() == partition)
     }
 
-    /// Whether such a batch is led here, and so will mint dots.
+    /// Whether a batch that this node leads has keys in `partition`, and so will mint dots there.
     pub(crate) fn is_writing(&self, partition: PartitionId) -> bool {
         self.changes().any(|change| matches!(change, Change::Put(id, _) if *id == partition))
     }
@@ -340,7 +340,7 @@ impl BatchLocks {
             items.extend(item);
         }
         if records.is_empty() {
-            // The log waits for one part per participating shard, so an empty part would stall it.
+            // The WAL waits for one part per participating shard, so an empty part would stall it.
             records.extend(unchanged.map(Box::new));
         }
         let group = (parts > 1).then_some(Group { id: batch, parts });

@@ -61,7 +61,8 @@ pub(crate) struct BatchLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deletion {
     pub(crate) key: Key,
-    /// The context token of the versions that it removes, so that a replay removes no later ones.
+    /// The context token of the versions that the delete removes, so that a replay removes no later
+    /// ones.
     pub(crate) context: Bytes,
 }
 
@@ -102,7 +103,7 @@ impl BatchLog {
     }
 
     /// The level at which this node reads, replays and deletes a log. The log of a batch at `local`
-    /// is deleted in its own site first, so another site replays it only after asking that one.
+    /// is deleted in its own site first, so another site replays it only after asking that site.
     pub(crate) fn demand(view: &ShardView, log: &Key) -> Demand {
         let site = log.bytes.get(size_of::<u128>()..).unwrap_or_default();
         Demand::at(if site.is_empty() {

@@ -66,7 +66,7 @@ pub(crate) struct LoggedBatchOp {
 struct Client {
     origin: Origin,
     request_id: RequestId,
-    /// The same, if a silent leader may have applied the batch as a whole.
+    /// The request id, if a silent leader may have applied the batch as a whole.
     open: Option<RequestId>,
     count: u32,
     /// The dots reported by the parts written so far.

@@ -2,7 +2,7 @@
 //!
 //! The batch's leader is a replica of every key. If no such node is reachable, the batch uses a
 //! batch log (`logged.rs`) or fails with `not_one_group`. The leader's shards lock their keys in
-//! ascending order, write them as one atomic log group, and unlock. Every other replica is then
+//! ascending order, write them as one atomic WAL group, and unlock. Every other replica is then
 //! sent the items that it owns and does the same. The batch is acknowledged when, in each replica
 //! set, as many replicas as the consistency level requires have all their items on stable storage.
 //!
@@ -89,7 +89,8 @@ struct Writing {
     /// The distinct replica sets of the keys. The batch needs a quorum of each.
     replica_sets: Vec<ReplicaSet>,
     consistency: Demand,
-    /// What the other replicas merge. It is kept for those that a ring change may add.
+    /// The items that the other replicas merge. They are kept for replicas that a ring change may
+    /// add.
     items: Vec<(PartitionId, ReplicaItem)>,
     locked: LockedReplicas,
     /// The resulting dots, if a session needs them.
@@ -424,7 +425,7 @@ impl Operation for BatchOp {
 }
 
 impl BatchOp {
-    /// Whether it is a client's batch in this bucket that this node has not stored yet.
+    /// Whether this is a client's batch in this bucket that this node has not stored yet.
     pub(crate) fn will_write_to(&self, bucket: BucketId) -> bool {
         matches!(&self.goal, Goal::Write(writing) if writing.bucket == Some(bucket))
             && !matches!(self.stage, Stage::Replicating { .. })

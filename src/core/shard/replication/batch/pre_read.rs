@@ -5,9 +5,10 @@
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch.
 //!
-//! A leader reads every key in a convergent bucket, and if it may be the second leader: the read
-//! then reveals an earlier attempt. So does a leader that is unsure of its timestamps
-//! (`replica/write_clock.rs`), and it refuses a batch that needs a majority if a read fails.
+//! A leader reads every key if the bucket is convergent, or if another leader may have made an
+//! earlier attempt, which the read then reveals. A leader that is unsure of its timestamps
+//! (`replica/write_clock.rs`) also reads every key, and refuses a batch that needs a majority if a
+//! read fails.
 
 use super::failover;
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};

@@ -157,7 +157,7 @@ fn digests(items: Vec<(Key, Object)>, end: Option<Token>, unix_ms: u64) -> Vec<(
     items.into_iter().filter(|(key, _)| is_before(key, end)).filter_map(digest).collect()
 }
 
-/// It does not depend on the order, in which replicas may differ for the keys of one token.
+/// A checksum that ignores order, because replicas may order the keys of one token differently.
 fn checksum(digests: &[(Key, u64)]) -> u64 {
     digests.iter().fold(0, |sum, (_, digest)| sum.wrapping_add(*digest))
 }

@@ -35,7 +35,7 @@ use compare::CompareOp;
 
 /// The time limit of a comparison, and that of a repair.
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
-/// A node that has just started has more urgent work, so it first waits for so many pauses.
+/// A node that has just started has more urgent work, so it first waits for this many pauses.
 const STARTUP_PAUSES: u64 = 12;
 
 /// The content check of one shard.
@@ -46,14 +46,14 @@ pub(crate) struct ContentCheck {
     range_keys: u16,
     /// Where the next range begins; `None` until the walk has begun.
     cursor: Option<Token>,
-    /// When it begins; `None` while a range is being checked.
+    /// When to check the next range; `None` while a range is being checked.
     pub(crate) deadline: Option<Mono>,
     /// The clock of each partition when it was first found ready. An earlier process or holder may
     /// have purged the values of these events.
     inherited: BTreeMap<PartitionId, PartitionClock>,
     /// The number of keys that were repaired since startup.
     pub(crate) repairs: u64,
-    /// Those of the last range that had any.
+    /// The repaired keys of the last range that needed a repair.
     pub(crate) last_repaired: Vec<Key>,
 }
 
@@ -62,7 +62,8 @@ impl ContentCheck {
         Self { range_keys: range_keys.min(CONTENT_CHECK_KEYS_MAX), ..Self::default() }
     }
 
-    /// Begins the walk once there are other nodes, and all of them know its message.
+    /// Begins the walk once there are other nodes, and all of them support the messages of the
+    /// content check.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
         if let (Some(pause_ms), None) = (self.pause_ms, self.cursor)
             && cx.view.has_level_5()
@@ -104,7 +105,8 @@ impl ContentCheck {
         Some((KeyRange { partition, start, end: None, limit: self.range_keys }, peer))
     }
 
-    /// Sets the cursor to the end of a range. One that cannot be checked waits for the next pass.
+    /// Sets the cursor to the end of a range. A range that cannot be checked waits for the next
+    /// pass.
     fn move_past(&mut self, cx: &Context<'_>, range: KeyRange) {
         let Some(layout) = cx.view.layout() else { return };
         let (_, last) = range.partition.tokens(layout.partitions);

@@ -49,11 +49,11 @@ pub(super) struct RepairOp {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Until every holder has the events that this replica had at the start.
+    /// Waits until every holder has the events that this replica had at the start.
     AwaitingHolders,
     ReadingCopies,
     ReadingClocks,
-    /// Until this replica has the events of those clocks.
+    /// Waits until this replica has the events of the holders' clocks.
     CatchingUp,
 }
 

@@ -1,8 +1,8 @@
 //! The coordinator's side of a MULTI in a convergent bucket.
 //!
-//! The keys that it only reads are read first. Then the edits of each other key go to a leader as
-//! one write, which returns the value that it found. The replies come from running the commands on
-//! those values. If some writes fail and others may not have, the outcome is unknown.
+//! The keys that the MULTI only reads are read first. Then the edits of each other key go to a
+//! leader as one write, which returns the value that it found. The replies come from running the
+//! commands on those values. If some writes fail and others may not have, the outcome is unknown.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -42,7 +42,7 @@ pub(crate) struct Block {
     left: VecDeque<(usize, Vec<Edit>)>,
     /// The requests in flight, and whether each is a write.
     waiting: BTreeMap<usize, bool>,
-    /// What the replies need of each key, if that is a large collection.
+    /// What the replies need of each key, if the key holds a large collection.
     wanted: Vec<Option<Wanted>>,
     /// What each key held before.
     found: BTreeMap<usize, Option<Entry>>,
@@ -221,8 +221,8 @@ fn edits_by_key(transaction: &Transaction) -> Result<Vec<Vec<Edit>>, Fault> {
     Ok(edits)
 }
 
-/// What a command does to the key in argument `at`. One with bad arguments does nothing, and gets
-/// its error when the commands run.
+/// What a command does to the key in argument `at`. A command with bad arguments does nothing, and
+/// gets its error when the commands run.
 fn edit_of(
     command: &commands::Command,
     arguments: Arguments<'_>,

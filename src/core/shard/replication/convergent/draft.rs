@@ -39,7 +39,8 @@ pub(crate) struct Leader {
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) object: Object,
-    /// The chunks that it names, each with the dots of its changes. The other dots are the head's.
+    /// The chunks that the write names, each with the dots of its changes. The other dots are the
+    /// head's.
     pub(crate) chunks: BTreeMap<u16, (Object, Dots)>,
     /// As in [`Chunks`].
     pub(super) is_rest_empty: bool,
@@ -193,8 +194,8 @@ fn check_record((before, after): (&Object, &Object)) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Refuses growth beyond the limits of a collection that cannot be split. A merge may pass them, so
-/// a collection can always shrink.
+/// Refuses growth beyond the limits of a collection that cannot be split. A merge may exceed the
+/// limits, so shrinking is always allowed.
 fn check_size(write: &ConvergentWrite, before: &Object, after: &Object) -> Result<(), Fault> {
     let [(had_count, had_bytes), (count, bytes)] = [before, after].map(|object| {
         let members = object.values().filter(|entry| kind_of(entry) != Kind::String);
@@ -229,7 +230,8 @@ pub(crate) fn mint_parts(
     let of_chunks: BTreeSet<Dot> = drafted.values().flat_map(|it| &it.1).copied().collect();
     let all = (owned.peek_dot().seq..leader.next.seq).map(|_| owned.next_dot());
     let mut dots: Dots = all.filter(|dot| !of_chunks.contains(dot)).collect();
-    // A removal needs a dot too, even of nothing: an earlier one may not have reached a quorum.
+    // A removal needs a dot even if it removes nothing, because an earlier removal may not have
+    // reached a quorum.
     if dots.last() <= of_chunks.last() {
         dots.push(owned.next_dot());
     }

@@ -28,7 +28,7 @@ use crate::redis::{Arguments, Refusal, commands, needs_level};
 use crate::shard::view::ShardView;
 use crate::shard::view::placement::{has_ttl, is_block, reads_members};
 
-/// Fits a request to its bucket, if that is convergent. Whatever would need the log is refused.
+/// Translates a request if its bucket is convergent. Whatever would need the log is refused.
 pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), Refusal> {
     let Some(layout) = view.layout() else { return Ok(()) };
     let Some(bucket) = request.op.bucket().filter(|&it| layout.is_convergent(it)) else {
@@ -161,7 +161,7 @@ fn expiry_of_whole(expiry: Expiry) -> Result<Option<Edit>, Fault> {
     Ok((expiry != Expiry::Never).then(|| Edit::Expire(expiry, OnlyIf::default())))
 }
 
-/// The same for Redis commands. The command table says which of them merge.
+/// Like `write_of`, for Redis commands. The command table says which of them merge.
 fn write_of_transaction(transaction: &Transaction) -> Result<Option<ConvergentWrite>, Refusal> {
     if !transaction.watched.is_empty() {
         return Err(needs_order("WATCH").into());

@@ -22,9 +22,9 @@ use crate::redis::{Refusal, error};
 /// The change that one edit makes to an object.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Sorted.
+    /// The dots of the replaced entries, sorted.
     pub(super) replaced: Vec<Dot>,
-    /// The shares that the new one goes on from. They are removed without a reset.
+    /// The shares that the new share continues. They are removed without a reset.
     pub(super) continued: Vec<Dot>,
     /// The new entries, each with its tag, path and payload, and their expiry.
     pub(super) added: Vec<(u8, Pair)>,

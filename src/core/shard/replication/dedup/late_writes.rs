@@ -35,7 +35,8 @@ pub(crate) struct LateWrite {
     pub(super) request: Box<Request>,
     asked: Mono,
     deadline: Mono,
-    /// Whether they are asked to fence its id, as the retry of a convergent write needs.
+    /// Whether the other replicas are asked to fence the write's id, as the retry of a convergent
+    /// write needs.
     pub(super) fences: bool,
 }
 
@@ -164,7 +165,7 @@ impl LateWrite {
             sometimes!("a late write was applied after no replica reported it");
             return pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
         }
-        // Its size has made it late, and the answers wait behind other large values.
+        // The write's size has made it late, and the answers wait behind other large values.
         if !is_done
             && now.ms_since(self.asked) >= REPLICA_TIMEOUT_MS
             && self.request.left_ms > LATE_MS
@@ -187,7 +188,8 @@ impl LateWrite {
         cx.queues.unblock_clients(origin, token);
     }
 
-    /// The same for the retry of a convergent write, which every other replica must have `fenced`.
+    /// Like `settle`, for the retry of a convergent write, which every other replica must have
+    /// `fenced`.
     fn settle_convergent(
         self,
         cx: &mut Context<'_>,

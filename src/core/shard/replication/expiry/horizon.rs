@@ -17,7 +17,7 @@ use crate::shard::view::{Demand, Quorum};
 
 /// The longest pause before a purge that has to wait is attempted again, in milliseconds.
 const RETRY_MS_MAX: u64 = 600_000;
-/// The same for one that waits for a slower clock, which may be corrected at any time.
+/// The longest pause for a purge that waits for a slower clock, which may be corrected at any time.
 const CLOCK_RETRY_MS_MAX: u64 = 30_000;
 
 /// What may be purged of a key now. Also starts the checks that the rest waits for.
@@ -33,7 +33,8 @@ pub(crate) fn of(
         return Horizon { retry_ms: is_due.then_some(CLOCK_RETRY_MS_MAX), ..Horizon::at(0) };
     }
     if object.has_expiry() && holds::postpones(cx, partition, Keys::At(key.token)) {
-        // The transaction may have extended its life, and would take a purge for a delete.
+        // The transaction may have extended the value's TTL, and would mistake a purge for a
+        // delete.
         return Horizon { retry_ms: Some(EXPIRY_CHECK_MS), ..Horizon::at(0) };
     }
     let purge_ms = cx.clocks.purge_ms(now);
@@ -94,7 +95,7 @@ pub(crate) fn stable_events(cx: &mut Context<'_>, partition: PartitionId) -> Par
     checks.stable.clone()
 }
 
-/// Starts a check that adds the current events to those.
+/// Starts a check that adds the current events to `stable_events`.
 pub(crate) fn request_stability(cx: &mut Context<'_>, partition: PartitionId) {
     if let Some(owned) = cx.partitions.owned_mut(partition) {
         let (stability, clock) = owned.stability_checks();

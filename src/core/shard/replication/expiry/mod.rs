@@ -11,7 +11,7 @@
 //!
 //! Invariants: a key with an expiry is examined no later than needed, under the same rules as any
 //! other input, so never while a batch has locked it. The schedule is derived from the table, so it
-//! is rebuilt at startup. Source: ours, after the deletes of `DottedDB`.
+//! is rebuilt at startup. Source: adapted from the deletes of `DottedDB`.
 
 pub(super) mod horizon;
 

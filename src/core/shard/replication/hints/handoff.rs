@@ -24,7 +24,7 @@ use crate::time::Mono;
 const WINDOW: usize = 32;
 /// Maximum hints examined in one step.
 const EXAMINED_MAX: usize = 1_024;
-/// The pause after that many, in milliseconds.
+/// The pause after `EXAMINED_MAX` hints, in milliseconds.
 const PAUSE_MS: u64 = 1;
 
 /// A delivery pass over the hints stored for one target.

@@ -2,7 +2,7 @@
 //! replicas have them.
 //!
 //! When a replica does not acknowledge a write, the leader asks a fallback node to store a hint
-//! (`write/sloppy_quorum.rs`). A hint is a record in the normal log and index, in a bucket that
+//! (`write/sloppy_quorum.rs`). A hint is a record in the normal WAL and index, in a bucket that
 //! clients cannot name. Its key holds the target replica and the written key; its value holds the
 //! object as the leader sent it. Hints for the same key and target are merged.
 //!
@@ -283,7 +283,7 @@ impl Hints {
         usize::try_from(count * HINT_BYTES_MIN).unwrap_or(usize::MAX)
     }
 
-    /// The sum, if anything has changed since the last call.
+    /// The hint statistics summed over all targets, if anything has changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Option<HintsHeld> {
         let sum = |sum: HintsHeld, (_, held)| sum.and(held);
         mem::take(&mut self.has_changed).then(|| self.held().fold(HintsHeld::default(), sum))
@@ -326,7 +326,7 @@ impl Hints {
         self.schedule(at);
     }
 
-    /// Whether no hint is held, and none can still be found in the log.
+    /// Whether no hint is held, and none can still be found in the WAL.
     pub(crate) fn is_empty(&self, cx: &Context<'_>) -> bool {
         self.bytes == 0 && self.recovery.as_ref().is_some_and(|it| it.is_done(cx))
     }

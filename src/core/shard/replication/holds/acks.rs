@@ -1,7 +1,7 @@
 //! How the leader of a plain write counts the replicas at which its key is locked.
 //!
-//! They count for the write's quorum, because they have stored it. The reply also needs so many
-//! replicas without a lock that one of them is in every majority.
+//! Such replicas count towards the write's quorum, because they have stored the write. The reply
+//! also needs enough replicas without a lock to intersect every majority.
 
 use crate::causality::NodeId;
 use crate::shard::calls::{CallState, Collector, Responder};
@@ -13,7 +13,7 @@ use crate::shard::view::{Demand, Quorum, ShardView};
 pub(crate) struct LockedReplicas(Vec<NodeId>);
 
 impl LockedReplicas {
-    /// Why the outcome of a write is unknown if they delay it until its deadline.
+    /// Why the outcome of a write is unknown if locks delay its reply until the deadline.
     pub(crate) const DETAIL: &str =
         "it is stored, but a transaction that may use the same key did not finish in time";
 
@@ -25,7 +25,7 @@ impl LockedReplicas {
         self.0.push(node);
     }
 
-    /// Returns whether the node was among them.
+    /// Removes `node`, and returns whether it was among the locked replicas.
     pub(crate) fn remove(&mut self, node: NodeId) -> bool {
         self.0.iter().position(|&it| it == node).map(|index| self.0.swap_remove(index)).is_some()
     }
@@ -46,7 +46,8 @@ impl LockedReplicas {
         is_first
     }
 
-    /// Whether they delay the reply to a write that this node leads in a replica `set`.
+    /// Whether the locked replicas delay the reply to a write that this node leads in a replica
+    /// `set`.
     pub(crate) fn delay(
         &self,
         view: &ShardView,

@@ -10,8 +10,8 @@
 //!   answers [`Nack::LOCKED`] when the write is durable, and acknowledges it when the key is free.
 //!
 //! A replica that has lost its disk still acknowledges writes, although it has lost its locks too.
-//! It treats every key as locked for `PREPARE_MS_MAX`. By then a transaction that relied on it has
-//! locked all its keys, or will check them again (`features/spanning/commit.rs`).
+//! It treats every key as locked for `PREPARE_MS_MAX`. By then a transaction that relied on this
+//! replica has locked all its keys, or will check them again (`features/spanning/commit.rs`).
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
 
@@ -77,7 +77,8 @@ pub(crate) fn wait_of_write(cx: &Context<'_>, partition: PartitionId, key: &Key)
     Wait::new(owned, Keys::At(key.token), !may_lack_locks)
 }
 
-/// The same for an item from another replica. A strict read awaits its repair like a write.
+/// Like `wait_of_write`, for an item from another replica. A strict read awaits its repair like a
+/// write.
 #[inline]
 pub(crate) fn wait_of_merge(
     cx: &Context<'_>,

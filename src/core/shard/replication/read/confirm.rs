@@ -1,8 +1,8 @@
 //! Quorum reads that share one message, as those of an MGET or of busy clients do.
 //!
 //! Where this replica and one other are a quorum, the reads of a turn are made here, and the other
-//! is asked once whether it has the same versions. It answers from its index, without values. A
-//! read that it does not confirm in time starts again as an ordinary one.
+//! replica is asked once whether it has the same versions. It answers from its index, without
+//! values. A read that it does not confirm in time starts again as an ordinary one.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ use crate::time::Mono;
 /// The shared reads of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct SharedReads {
-    /// Those of this turn.
+    /// The reads of this turn.
     queued: Vec<Read>,
     asked: BTreeMap<CallId, Batch>,
     /// The number of shards of the nodes that have answered.
@@ -46,7 +46,7 @@ struct Read {
 struct Batch {
     /// The one call, which ends with the earliest deadline of the reads.
     peer: Collector,
-    /// Each with what it has found here, and the put that this depends on.
+    /// Each read with the object that it found locally, and the put that the object depends on.
     reads: Vec<(Read, Object, Seq)>,
     ring_epoch: u32,
 }
@@ -176,8 +176,8 @@ impl Read {
         super::key_of(&self.request)
     }
 
-    /// Reads this replica, and names the one that makes a quorum with it. `None` if that will not
-    /// do.
+    /// Reads the local replica, and picks another replica that makes a quorum with it. `None` if
+    /// the read cannot be shared.
     fn here(&self, cx: &mut Context<'_>) -> Option<(NodeId, Object, Seq)> {
         let (view, partition) = (cx.view, self.place.partition);
         let quorum = Quorum::of_read(view, &self.request, view.replicas(partition)).ok()?;
@@ -195,7 +195,7 @@ impl Read {
         (!object.has_parts()).then_some((other, object, depends_on))
     }
 
-    /// Starts it as an ordinary read, which asks a replica that was `late` last.
+    /// Starts this read as an ordinary one. The replica that was `late` is asked last.
     fn begin_alone(mut self, cx: &mut Context<'_>, late: Option<NodeId>) {
         let origin = Origin::Client(self.ticket);
         self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);

@@ -69,7 +69,7 @@ pub(crate) struct ReadOp {
     depends_on: Seq,
     /// The merged object that must become durable on more replicas first.
     repairing: Option<Object>,
-    /// Whether a repair went to a replica whose state is not part of that object.
+    /// Whether a repair went to a replica whose state is not part of the merged object.
     has_substitutes: bool,
     /// Whether a ring change gives the partition holders besides its replicas.
     has_other_holders: bool,
@@ -81,7 +81,7 @@ pub(crate) struct ReadOp {
     pending_write: Option<PendingWrite>,
     /// The events of this partition that the reader's session has seen, if it has one.
     session: Option<Box<PartitionClock>>,
-    /// Those of them that each replica has, by request index.
+    /// The session's events that each replica has, by request index.
     known: Vec<PartitionClock>,
     /// The events that the session must remember from the answers.
     unsettled: PartitionClock,
@@ -133,7 +133,7 @@ pub(crate) fn begin_at(
     begin_avoiding(cx, origin, (place, None), request, pending_write)
 }
 
-/// The same, asking a replica that has just been `late` last.
+/// Like `begin_at`, but the replica that has just been `late` is asked last.
 fn begin_avoiding(
     cx: &mut Context<'_>,
     origin: Origin,
@@ -578,7 +578,7 @@ impl ReadOp {
         Quorum::new(view, self.consistency, &self.place.replica_set).at_least(self.durable_on)
     }
 
-    /// Whether the replicas with such an answer are a quorum.
+    /// Whether the replicas whose state is `wanted` are a quorum.
     fn has_quorum(&self, view: &ShardView, wanted: impl Fn(&State) -> bool) -> bool {
         self.quorum(view).is_met(|node| self.is(node, &wanted))
     }
@@ -618,7 +618,7 @@ fn is_usable(state: &State) -> bool {
     matches!(state, Answered(Answer::Object(_) | Answer::Digest(_)))
 }
 
-/// Whether it does, or is expected to.
+/// Whether a replica counts towards the quorum, or is expected to.
 fn is_expected(state: &State) -> bool {
     is_usable(state) || matches!(state, State::Waiting)
 }

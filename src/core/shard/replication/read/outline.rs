@@ -43,7 +43,8 @@ impl ReadOp {
 
     pub(super) fn restart_with_values(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         self.wants_outlines = false;
-        // Those that have just answered come first, so that a silent one is not awaited twice.
+        // The replicas that have just answered come first, so that a silent one is not awaited
+        // twice.
         let mut nodes = order::nearest(cx.view, self.quorum(cx.view));
         nodes.order_by_key(|&node| !self.replicas.has_answered(node));
         self.restart(cx, nodes)

@@ -86,7 +86,7 @@ impl ReadOp {
         hedged.or_else(|| self.replicas.call_next(cx.now.mono))
     }
 
-    /// Whether the replicas with such an answer are those on which the result must be durable.
+    /// Whether the replicas whose state is `wanted` are enough for the result to count as durable.
     fn are_enough_copies(&self, view: &ShardView, wanted: impl Fn(&State) -> bool) -> bool {
         if self.durable_on > 0 && self.consistency.is_by_site() {
             return self.has_quorum(view, wanted);
@@ -130,7 +130,7 @@ impl ReadOp {
     }
 
     /// Whether a replica that lost data has a version that no intact one knows. Any other holder
-    /// may be the only one that knows what it replaced.
+    /// may be the only one that knows what that version replaced.
     fn has_orphan(&self) -> bool {
         let answers = || self.replicas.answers();
         let is_known =

@@ -156,7 +156,7 @@ impl ScanOp {
         Self::begin_in(cx, Origin::Client(ticket), request, None)
     }
 
-    /// The same in these partitions, or else in those that the bucket uses.
+    /// Starts a page in the partitions `used`, or else in the partitions that the bucket uses.
     pub(crate) fn begin_in(
         cx: &mut Context<'_>,
         origin: Origin,

@@ -3,7 +3,8 @@
 //! A survey is the first stage of a count, of a scan of a sparse bucket, and of VERIFY. It asks
 //! enough nodes for every partition to have a quorum among them. It never fails or retries: a
 //! partition that lacks a quorum of reports, because a replica is silent, rebuilding or in doubt,
-//! is left to its operation, which asks about it separately. Below feature level 5 all are.
+//! is left to its operation, which asks about it separately. Below feature level 5, every partition
+//! is asked about separately.
 
 use std::ops::Range;
 
@@ -23,7 +24,7 @@ use crate::time::Mono;
 
 /// The fewest partitions for which a survey is worth its round trip.
 const PARTITIONS_MIN: usize = 4;
-/// An operation has no more request indexes.
+/// The number of request indexes that one operation has.
 const CALLS_MAX: usize = 1 << 16;
 
 /// A survey that is waiting for nodes.

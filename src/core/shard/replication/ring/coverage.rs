@@ -26,7 +26,7 @@ pub(super) struct Coverage {
     pub(super) ask_at: Mono,
 }
 
-/// An owner's answer to the question for its clock.
+/// An owner's answer to a request for its clock.
 #[derive(Clone, Copy)]
 pub(super) struct OwnerClock<'a> {
     pub(super) node: NodeId,

@@ -1,9 +1,10 @@
 //! An old owner hands over what only it has, after a change has moved and before it settles.
 //!
-//! Quorum writes are with the new owners by then. This is about the rest: writes at level `one`,
-//! and attempts whose outcome is unknown. The old owner coordinates no write any more, so it
-//! records its clock and waits until a majority of the new owners in every site know as much.
-//! Anti-entropy sends them what they lack. Owners without room are excused (`coverage.rs`).
+//! Quorum writes are with the new owners by then. The handover covers the rest: writes at level
+//! `one`, and attempts whose outcome is unknown. The old owner coordinates no write any more, so it
+//! records its clock and waits until a majority of the new owners in every site have all events of
+//! that clock. Anti-entropy sends them what they lack. Owners without room are excused
+//! (`coverage.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

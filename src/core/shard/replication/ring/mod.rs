@@ -1,7 +1,7 @@
 //! A shard's part in ring changes: it fences its messages, copies the partitions that it gains,
 //! hands over and deletes those that it loses, and reports its progress to the control plane.
 //!
-//! Everything here follows from the newest layout and from the log, so a restart resumes it.
+//! Everything here follows from the newest layout and from the WAL, so a restart resumes it.
 //! `cluster/ring/mod.rs` describes the protocol.
 
 mod catch_up;
@@ -62,7 +62,7 @@ pub(crate) trait ConsensusLogs {
 }
 
 impl Ring {
-    /// Takes the marks of finished transfers out of what the log held.
+    /// Takes the marks of finished transfers out of what the WAL held.
     pub(crate) fn new(recovered: &mut Recovered) -> Self {
         Self { transfers: Transfers::new(recovered), ..Self::default() }
     }

@@ -1,10 +1,10 @@
 //! Deletes the keys of partitions that this node no longer owns, a slice at a time.
 //!
-//! The log keeps a partition's clock for ever, and a clock without its keys says that they were
-//! deleted. That is harmless only if every later source of the partition knows those events too.
-//! So nothing is deleted until every current owner's clock covers the one stored here.
-//! Owners without room are excused (`coverage.rs`). To make up for that, a node that regains the
-//! partition copies it from every holder, unless fewer know all that its WAL claims.
+//! The WAL keeps a partition's clock for ever, and a clock without its keys says that they were
+//! deleted. That is harmless only if every later source of the partition knows those events too. So
+//! nothing is deleted until every current owner's clock covers the one stored here. Owners without
+//! room are excused (`coverage.rs`). To make up for that, a node that regains the partition copies
+//! it from every holder, unless fewer holders together know all that its WAL claims.
 //!
 //! Each deletion appends a tombstone, and only a compaction frees space. So a purge stays within
 //! the headroom of the disk, and advances as compactions restore that.
@@ -67,7 +67,7 @@ pub(super) struct Purges {
 struct Leftover {
     /// The events stored here, apart from this node's own.
     stored: PartitionClock,
-    /// Its goal is `stored` without the waived events.
+    /// Which owners have the events of `stored`, apart from the waived ones.
     coverage: Coverage,
     /// The owners that have sent a clock.
     answered: BTreeSet<NodeId>,
@@ -102,7 +102,7 @@ impl Leftover {
         object.dots().any(|dot| self.stored.contains(dot) && !self.coverage.goal.contains(dot))
     }
 
-    /// Whether an owner has lacked one of them since the wait began.
+    /// Whether an owner has lacked one of an object's values since the wait began.
     fn is_late(&self, object: &Object) -> bool {
         object.dots().any(|dot| self.stored.contains(dot) && !self.settled.contains(dot))
     }

@@ -1,4 +1,4 @@
-//! Remembers which partitions have been rebuilt since the log lost records of unknown keys.
+//! Remembers which partitions have been rebuilt since the WAL lost records of unknown keys.
 //!
 //! Corrupt bytes are never overwritten and a missing segment stays listed, so every start finds the
 //! same loss again. A node-local record per partition names the loss that it has recovered from.
@@ -14,14 +14,14 @@ use crate::shard::replica::{FencedRequest, Record};
 
 #[derive(Debug, Default)]
 pub(crate) struct Rebuilds {
-    /// The fingerprint of what the log has lost, if the next start can recognise it.
+    /// The fingerprint of what the WAL has lost, if the next start can recognise it.
     pub(crate) loss: Option<u64>,
     /// The records: the first token of a partition, and a fingerprint.
     done: BTreeSet<(Token, u64)>,
 }
 
 impl Rebuilds {
-    /// Takes its records out of the refusal records, whose keys are longer.
+    /// Takes the rebuild records out of the refusal records, whose keys are longer.
     pub(crate) fn new(recovered: &mut Recovered) -> Self {
         let parse =
             |key: &Key| Some((key.token, u64::from_be_bytes((*key.bytes).try_into().ok()?)));

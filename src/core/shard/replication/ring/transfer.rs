@@ -41,7 +41,7 @@ const STAMP_BYTES: usize = 64;
 pub(crate) struct Transfers {
     /// The partitions that are marked as received, each with the ring epoch of its change.
     received: BTreeMap<PartitionId, u32>,
-    /// The marks that the log held, until the first view says which partitions they are of.
+    /// The marks that the WAL held, until the first view says which partitions they are of.
     recovered: Vec<(Token, u32)>,
     /// The partitions whose keys are here and whose request ids are being fetched.
     fetching: BTreeMap<PartitionId, Fetch>,
@@ -51,7 +51,7 @@ pub(crate) struct Transfers {
 
 #[derive(Debug)]
 struct Fetch {
-    /// The sources that have more to tell, each with the last request that it told.
+    /// The sources that have more request ids, each with the last request that it sent.
     sources: BTreeMap<NodeId, Option<Cursor>>,
     /// When a source was last asked for a page.
     asked: Mono,
@@ -72,7 +72,7 @@ impl Transfers {
         Self { recovered: markers, ..Self::default() }
     }
 
-    /// Takes in the marks that the log held, once the number of partitions is known.
+    /// Takes in the marks that the WAL held, once the number of partitions is known.
     pub(crate) fn recover(&mut self, partitions: u16) {
         for (token, epoch) in self.recovered.drain(..) {
             let newest = self.received.entry(token.partition(partitions)).or_default();
@@ -299,7 +299,7 @@ fn covers_sites(cx: &Context<'_>, id: PartitionId, sources: &[NodeId]) -> bool {
     })
 }
 
-/// Remembers request ids and refusals, also in the log. An id counts only if its write is known
+/// Remembers request ids and refusals, also in the WAL. An id counts only if its write is known
 /// here: a retry is answered from it, and would otherwise acknowledge a value that is missing.
 fn store_requests(
     cx: &mut Context<'_>,

@@ -162,7 +162,7 @@ fn absorb_chunk(
     Some(record)
 }
 
-/// The same for an item that cannot tear the trees of a collection.
+/// Like `absorb`, for an item that cannot tear the trees of a collection.
 pub(crate) fn absorb_in_order(
     cx: &mut Context<'_>,
     partition: PartitionId,
@@ -312,7 +312,7 @@ pub(crate) fn read_local(
     if owned.is_rebuilding() {
         return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
     } else if !owned.may(Duty::ServeReads) {
-        // It is starting, and nothing says so far that it has lost anything.
+        // The replica is starting, and nothing says so far that it has lost anything.
         return Local::Answer(ReadAnswer::Refused(Nack::Rebuilding), Seq(0));
     }
     if !wants_context && stored.entries.len() == 1 {

@@ -62,7 +62,8 @@ struct Page {
     since: u32,
     filter: Filter,
     deadline: Mono,
-    /// From then on a client's page ends where it is, so that a scan gets on even on a slow disk.
+    /// After this time a client's page ends where it is, so that a scan makes progress even on a
+    /// slow disk.
     cutoff: Mono,
     limit: usize,
     /// The next token to look up in the index.

@@ -10,7 +10,8 @@ use crate::shard::protocol::{Late, Origin, byte};
 use crate::shard::replica::is_in_index;
 use crate::shard::view::KeyPlacement;
 
-/// Answers an admitted request if it is such a delete, and returns whether it was.
+/// Answers an admitted request if it deletes an absent key at the key's only replica. Returns
+/// whether the request was answered.
 #[inline]
 pub(super) fn answer_delete(
     cx: &mut Context<'_>,
@@ -35,8 +36,8 @@ pub(super) fn answer_delete(
     is_read
 }
 
-/// The reply to a delete that was only a read of so many replicas. Its dot has the number 0, which
-/// is no event.
+/// The reply to a delete that was only a read of `replicas` replicas. Its dot has the number 0,
+/// which names no event.
 pub(crate) fn reply(replicas: usize, context: Bytes) -> Reply {
     Reply::Written(Written {
         dot: Dot { actor: Actor::of_log(1), seq: 0 },

@@ -76,7 +76,7 @@ pub(super) fn coordinate(
     Ok(Admission::Done)
 }
 
-/// Goes on with a write that has what other replicas hold of its chunks.
+/// Continues a write once it has gathered its chunks from the other replicas.
 fn commit_with_chunks(
     cx: &mut Context<'_>,
     admitted: &Admitted,
@@ -223,7 +223,7 @@ fn repeated_chunks(
     (key, stamp): (&Key, Stamp),
     chunks: Chunks,
 ) -> Result<Vec<ReplicaItem>, Fault> {
-    // Repair may have delivered the head of that write without them.
+    // Repair may have delivered the head of that write without its chunks.
     if !chunks.named.is_empty() && owned.clock().base_of(stamp.dot.actor) < stamp.dot.seq {
         let detail = String::from("an earlier attempt was applied, and has not fully arrived here");
         return Err(Fault::OutcomeUnknown { request_id: stamp.id, detail });

@@ -35,7 +35,7 @@ pub(crate) struct ForwardOp {
     /// The attempts, with their non-final replies. A leader that has not answered may have written,
     /// so it is awaited even if it becomes unreachable.
     leaders: Collector<Reply>,
-    /// The attempts that were made before the request was flagged as a retry, once it is.
+    /// Once the request is flagged as a retry, the number of attempts that were made before.
     unflagged: usize,
     /// Replicas that declined because of their disks. They are asked again if no other leads.
     stalled: Vec<NodeId>,

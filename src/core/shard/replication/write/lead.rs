@@ -43,7 +43,7 @@ pub(super) struct Admitted {
     pub(super) place: KeyPlacement,
     /// The write quorum.
     pub(super) needed: usize,
-    /// The versions that it supersedes.
+    /// The versions that the write supersedes.
     seen: Seen,
     /// Its request id, if it can be retried.
     pub(super) identity: Option<WriteIdentity>,
@@ -57,9 +57,9 @@ pub(super) struct Admitted {
 enum Consult {
     /// Nothing, or nothing more. The object is the result of its pre-read.
     Nobody(Option<Object>),
-    /// Whether one of them has applied an earlier attempt.
+    /// Whether another replica has applied an earlier attempt.
     EarlierAttempts,
-    /// Their versions of the key. They also report an earlier attempt.
+    /// The other replicas' versions of the key. Their answers also report an earlier attempt.
     Versions,
 }
 

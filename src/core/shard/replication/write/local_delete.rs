@@ -1,9 +1,9 @@
 //! A delete at `local` of a value that the log has written.
 //!
-//! On the plain path it could miss a write of the log that is under way, and that write contains
-//! the old value. So it goes through the log, and stays in its site only if the log does not
-//! answer. The log then refuses it after a deadline, so that a late attempt cannot remove later
-//! writes.
+//! On the plain path the delete could miss a write of the log that is under way, and that write
+//! contains the old value. So the delete goes through the log, and stays in its site only if the
+//! log does not answer. The log then refuses it after a deadline, so that a late attempt cannot
+//! remove later writes.
 
 use super::pre_read::{self, Asked};
 use crate::api::{Attempt, Fault, Reply, Request};
@@ -22,8 +22,8 @@ use crate::time::Now;
 /// The most time that is kept for the plain path, in milliseconds.
 const FALLBACK_MS: u32 = 700;
 
-/// Sends a delete without a context to the log, if that must and can order it. `found` is what its
-/// pre-read has returned, or what this replica stores.
+/// Sends a delete without a context to the log, if the log must and can order it. `found` is what
+/// its pre-read has returned, or what this replica stores.
 pub(super) fn goes_to_log(
     cx: &mut Context<'_>,
     routing: Routing,
@@ -49,8 +49,9 @@ pub(super) fn goes_to_log(
     log_requests::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()
 }
 
-/// What the plain path then removes. Naming a live value makes the reply say that the key existed,
-/// even if the log has deleted it meanwhile without confirming that.
+/// The versions that the delete removes if it falls back to the plain path. Naming a live value
+/// makes the reply say that the key existed, even if the log has deleted it meanwhile without
+/// confirming that.
 pub(super) fn seen(found: &Object, unix_ms: u64) -> Seen {
     if found.live_winner(unix_ms).is_some() {
         Seen::These(found.dots().collect())
@@ -70,7 +71,8 @@ pub(crate) fn on_reply(delete: LocalDelete, cx: &mut Context<'_>, reply: Reply) 
     }
 }
 
-/// Whether it arrived late enough to be a retry, and found a value that is newer than its id.
+/// Whether the delete arrived late enough to be a retry, and found a value that is newer than its
+/// id.
 fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
     let left_ms = remaining_ms_floor(now.mono, delete.deadline);
     let waited_ms = delete.request.left_ms.saturating_sub(left_ms);
@@ -80,7 +82,7 @@ fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
     })
 }
 
-/// Deletes what it had found, on the plain path.
+/// Deletes the versions that the delete had found, on the plain path.
 pub(crate) fn fall_back(mut delete: LocalDelete, cx: &mut Context<'_>) {
     sometimes!("a delete stayed in its site because the log did not answer");
     delete.request.left_ms = remaining_ms_floor(cx.now.mono, delete.deadline);

@@ -54,7 +54,7 @@ pub(crate) struct WriteOp {
     request_id: RequestId,
     partition: PartitionId,
     consistency: Demand,
-    /// What the replicas merge. It is kept for those that a ring change may add.
+    /// The items that the replicas merge. They are kept for replicas that a ring change may add.
     items: Vec<ReplicaItem>,
     depends_on: Seq,
     written: Written,
@@ -96,7 +96,7 @@ pub(crate) struct Versions {
 /// What only a convergent write has.
 #[derive(Debug, Default)]
 struct Extras {
-    /// The result of the Redis command that it was made from.
+    /// The result of the Redis command that the write was made from.
     result: Option<Box<Evaluated>>,
     /// The chunks that are stored with its key, and those that are replicated with it.
     records: Records,

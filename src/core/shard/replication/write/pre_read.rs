@@ -18,8 +18,8 @@
 //!
 //! At `local`, every one of these reads asks a majority of the leader's site.
 //!
-//! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). Only
-//! at `sloppy` does one that is no removal go ahead if that read fails.
+//! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). If
+//! that read fails, the write goes ahead only if it is at `sloppy` and is not a removal.
 
 use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
@@ -47,13 +47,14 @@ pub(crate) enum Asked {
     Nothing,
     /// A pre-read that no majority answered, or only the query of `missing_write.rs`.
     Unanswered,
-    /// Whether one of them has already applied the write.
+    /// Whether another replica has already applied the write.
     EarlierAttempts,
-    /// The same, plus their merged object for the key.
+    /// Like `EarlierAttempts`, plus the other replicas' merged object for the key.
     Versions(Object),
-    /// The same for a delete at `local` that the log has failed to order. It removes only these.
+    /// Like `Versions`, for a delete at `local` that the log has failed to order. The delete
+    /// removes only these versions.
     Unordered(Object),
-    /// The same for a split convergent collection, with the chunks that the write needs.
+    /// Like `Versions`, for a split convergent collection, with the chunks that the write needs.
     Chunks(Box<Gathered>),
 }
 
@@ -86,7 +87,8 @@ pub(crate) struct PreRead {
     pub(crate) request: Box<Request>,
     pub(super) place: KeyPlacement,
     pub(super) asked: Asked,
-    /// How long it may wait, in milliseconds. After that the other replicas' answers are stale.
+    /// How long the write may wait, in milliseconds. After that the other replicas' answers are
+    /// stale.
     pub(super) wait_ms: u32,
 }
 
@@ -244,7 +246,7 @@ pub(crate) fn resume(cx: &mut Context<'_>, routing: Routing, request: Box<Reques
     resume_within(cx, routing, request, asked, wait_ms);
 }
 
-/// The same for a write that may wait so long for its record.
+/// Like `resume`, for a write that may wait up to `wait_ms` for its record.
 fn resume_within(
     cx: &mut Context<'_>,
     Routing { origin, place }: Routing,
@@ -359,7 +361,8 @@ impl PendingWrite {
         self.name.is_some()
     }
 
-    /// Adds a retry marker to the object of such a replica, so that the leader writes nothing new.
+    /// Adds a retry marker to the object of a replica that has applied an attempt, so that the
+    /// leader writes nothing new.
     pub(crate) fn mark(&self, from: NodeId, object: &mut Object) {
         if let Some(name) = self.name.filter(|_| self.applied_by.contains(&from)) {
             object.ctx.add_retry_marker(name);

@@ -23,7 +23,8 @@ pub(super) struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    /// Sends it to all of them. Those in other sites acknowledge only if it `awaits_relays`.
+    /// Sends the write to all of these holders. Holders in other sites acknowledge only if
+    /// `awaits_relays` is set.
     pub(super) fn replicate(self, cx: &mut Context<'_>, awaits_relays: bool) {
         let view = cx.view;
         self.send_directly(cx, |node| view.is_near(node));
@@ -38,7 +39,7 @@ impl Sending<'_> {
         relay::send_to_sites(&relay, cx, self.depends_on);
     }
 
-    /// Sends it to those for which `is_sent` holds, without a relay.
+    /// Sends the write to the holders for which `is_sent` holds, without a relay.
     pub(super) fn send_directly(self, cx: &mut Context<'_>, is_sent: impl Fn(NodeId) -> bool) {
         for (index, node) in self.replicas.waiting().filter(|&(_, node)| is_sent(node)) {
             let (call, items) = (cx.operations.call(self.id, index), self.items.to_vec());

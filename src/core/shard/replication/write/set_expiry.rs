@@ -3,9 +3,10 @@
 //! The leader first reads from the other replicas (`pre_read.rs`), then decides in one step from
 //! its own copy and clock. The value keeps its timestamp, so a concurrent write through another
 //! leader wins. Concurrent changes of its expiry give it the same fingerprint, so they read as one
-//! value. Where it can, it names its origin, so that it revives nothing (`causality/renewal.rs`).
+//! value. Where possible, the new entry names its origin, so that it revives nothing
+//! (`causality/renewal.rs`).
 //!
-//! Unlike through the consensus log:
+//! This path differs from the consensus log as follows:
 //!
 //! * Of two `EXPIRE ... NX` at one leader, one succeeds. At two leaders, both may.
 //! * The value keeps its timestamp. A concurrent write through another leader wins; a concurrent
@@ -67,7 +68,8 @@ pub(super) fn set_expiry(
 }
 
 /// Whether a change between these expiry times names its origin. A purge of the origin then removes
-/// it too, so either it must have expired by then, or the purge must wait for it.
+/// the renewed value too, so either that value must have expired by then, or the purge must wait
+/// for it.
 fn names_origin(view: &ShardView, goal: &Goal, (old_ms, new_ms): (u64, u64)) -> bool {
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
     let expires_first = old_ms == 0 || (1..=old_ms).contains(&new_ms);

@@ -30,7 +30,7 @@ pub(super) struct Fallbacks {
     replicas: usize,
     /// The fallback nodes that were asked. Its timer is also that of the replicas.
     pub(super) acks: Collector,
-    /// The replica that each of them stands in for.
+    /// The replica that each fallback node stands in for.
     targets: Vec<NodeId>,
     /// Unanswered requests below this index are overdue, whether to replicas or to fallbacks.
     late: usize,

@@ -15,12 +15,13 @@ use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{Abridged, Append, Body, EntryId, LogEntry, Phase};
 use crate::time::{Mono, earliest};
 
-/// The shortest time after which an entry or a read is sent again, in milliseconds, ...
+/// The shortest time after which an entry or a read is sent again, in milliseconds.
 const RESEND_MS: u64 = 100;
-/// ... plus one millisecond for so many bytes, and one for so many keys.
+/// The resend timeout grows by one millisecond per this many bytes, and by one per
+/// `RESEND_KEYS_PER_MS` keys.
 const RESEND_BYTES_PER_MS: usize = 16 * 1024;
 const RESEND_KEYS_PER_MS: usize = 50;
-/// Answers to so many of the last broadcasts are timed.
+/// Answers to this many of the last broadcasts are timed.
 const TIMED_BROADCASTS: usize = 4;
 
 #[derive(Debug)]
@@ -47,7 +48,8 @@ pub(crate) struct Broadcaster {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
     Idle,
-    /// Its requests wait for its own disk or for their turn, and no answer would help them.
+    /// The leader's requests wait for its own disk or for their turn, and no answer would help
+    /// them.
     Local,
     AwaitingReplicas,
 }
@@ -236,8 +238,9 @@ impl Broadcaster {
 }
 
 impl SentPayload {
-    /// Whether to send it again. A large one may take long on a slow link, so that needs proof: the
-    /// replica has `answered` a broadcast that was not ahead of it.
+    /// Whether to send the payload again. A large payload may take long on a slow link, so
+    /// resending it needs proof: the replica has `answered` a broadcast that was not sent before
+    /// the payload.
     fn seems_lost(self, env: &Env<'_, '_>, node: NodeId, answered: u64) -> bool {
         let due = env.cx.latency.earliest_answer(node, self.at).plus_ms(RESEND_MS + self.work_ms);
         env.now() >= due

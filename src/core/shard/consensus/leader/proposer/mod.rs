@@ -200,7 +200,7 @@ impl Proposer {
         if *phase == Phase::Decided || !self.term.has_quorum(env, |it| it.has_accepted(entry)) {
             return None;
         }
-        // The leader's deciding vote has applied it already.
+        // The leader's deciding vote has applied the entry already.
         if replica.follower.is_applying() || replica.follower.learned() != Some(entry.head) {
             apply(env, replica, Arc::clone(entry));
         }

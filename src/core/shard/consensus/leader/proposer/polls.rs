@@ -11,9 +11,9 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::POLL_MS;
 use crate::time::Mono;
 
-/// The interval doubles after so many unanswered polls, ...
+/// The poll interval doubles after this many unanswered polls.
 const POLLS_PER_DOUBLING: u32 = 4;
-/// ... at most so many times.
+/// The most times that the poll interval doubles.
 const DOUBLINGS_MAX: u32 = 2;
 
 /// The polls since the leader last had news for the replicas.
@@ -35,7 +35,7 @@ impl Polls {
         self.unanswered > 0
     }
 
-    /// Decides whether a poll that is due leaves now, and records it if so. It `is_news` if the
+    /// Decides whether a poll that is due leaves now, and records it if so. `is_news` is set if the
     /// last broadcast left a replica out.
     pub(super) fn try_send(
         &mut self,

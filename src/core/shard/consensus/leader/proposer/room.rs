@@ -75,8 +75,8 @@ impl Term {
     }
 
     /// Whether `has_applied` is true for a majority of the new replica set in each site, or for all
-    /// but its full members. Those cannot catch up. If they were members before and the set does
-    /// not shrink, whatever a majority of the site had is then on a majority again.
+    /// but its full members. Full members cannot catch up. If they were members before and the set
+    /// does not shrink, whatever a majority of the site had is then on a majority again.
     pub(super) fn covers_sites_with_room(
         &self,
         env: &Env<'_, '_>,

@@ -157,7 +157,7 @@ impl BlockedClients {
         }
     }
 
-    /// A key was written, and now has so many elements that clients can take.
+    /// Handles a write that leaves a key with `elements` elements for clients to take.
     pub(crate) fn on_write(&mut self, token: Token, elements: usize, now: Mono) {
         if planted(ExtraBug::WriteWakesNobody) {
             return;

@@ -12,7 +12,7 @@ use crate::shard::consensus::leader::proposer::Term;
 use crate::shard::consensus::pages::{ColdPages, Pages};
 use crate::shard::protocol::consensus::Done;
 
-/// The most that one request may load.
+/// The most bytes of pages that one request may load.
 const LOADED_BYTES_MAX: usize = ANSWER_BYTES_MAX + ANSWER_BYTES_MAX / 4;
 
 #[derive(Debug, Default)]

@@ -1,8 +1,9 @@
 //! Requests that wait for keys of a transaction across partitions. Other requests pass them.
 //!
-//! A coordinator takes a silent leader for dead. So a request that has waited for a while is sent
-//! back, and finds its place in line (`intents/reservations.rs`) when it comes again. A script is
-//! refused instead, and comes again as a transaction across partitions, which may wait much longer.
+//! A coordinator assumes that a silent leader is dead. So a request that has waited for a while is
+//! sent back, and finds its place in line (`intents/reservations.rs`) when it comes again. A script
+//! is refused instead, and comes again as a transaction across partitions, which may wait much
+//! longer.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ use crate::time::Mono;
 /// more patient (`calls/patience.rs`).
 const WAIT_MS: u64 = 125;
 const SCRIPT_WAIT_MS: u64 = 1_000;
-/// How long it then has to come again, in milliseconds within one site.
+/// How long a request that was sent back has to return, in milliseconds within one site.
 const RETURN_MS: u64 = 400;
 
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
 //! Gives a script more time once it has found more keys than a batch may have.
 //!
-//! Reading them and running the script can take seconds, in which the leader is silent. So it tells
-//! the coordinator to wait, and the other replicas not to take over. A request that is large from
-//! the start has its time already, and only needs the latter.
+//! Reading those keys and running the script can take seconds, in which the leader is silent. So
+//! the leader tells the coordinator to wait, and the other replicas not to take over. A request
+//! that is large from the start has its time already, and only the other replicas need to be told.
 
 use super::{Caller, Waiter};
 use crate::api::RequestId;
@@ -14,7 +14,7 @@ use crate::time::Mono;
 
 /// How long a leader may be silent after it has announced a run, in milliseconds.
 pub(crate) const BUSY_MS: u64 = 10_000;
-/// How often it says so again, in milliseconds.
+/// How often the leader repeats that announcement, in milliseconds.
 const RENEWAL_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl LargeScripts {
         self.announce(env, ballot);
     }
 
-    /// Notes a new request of so many bytes.
+    /// Notes a new request, whose size is `bytes`.
     #[inline]
     pub(super) fn on_request(&mut self, job: &Job, bytes: usize) {
         // Every key or command takes a byte.

@@ -337,7 +337,8 @@ impl<'a> Evaluation<'a> {
             self.workspace.blind = blindly_set_keys(transaction);
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
-        // With one more key it needs a guard, which must come before the majority read.
+        // With one more key the transaction needs a guard, which must come before the majority
+        // read.
         let needs_guard = !is_current && transaction.keys.iter().any(|key| view.orders_writes(key));
         if transaction.has_script || transaction.is_block {
             self.workspace.time_us =
@@ -397,7 +398,7 @@ impl<'a> Evaluation<'a> {
         None
     }
 
-    /// Runs a request of the collector. A key that it saw without a head must stay so.
+    /// Runs a request of the collector. A key that it saw without a head must stay without one.
     fn sweep(
         &mut self,
         env: &mut Env<'_, '_>,

@@ -54,15 +54,15 @@ pub(crate) struct Snapshot {
 pub(crate) struct MajorityRead {
     /// The first broadcast that carries the read.
     pub(crate) serial: u64,
-    /// The same for the round's first read.
+    /// The first broadcast that carried the round's first read.
     pub(super) first_serial: u64,
     began: Mono,
     pub(crate) keys: ReadSet,
     /// The leader, if the snapshot holds its answer already, as in the first read.
     included: Option<NodeId>,
     answers: BTreeMap<NodeId, Vec<Object>>,
-    /// How far a replica must have applied the log for its answer to count. One that lacks the lock
-    /// of a prepare could still acknowledge a plain write after it has answered.
+    /// How far a replica must have applied the log for its answer to count. A replica that lacks
+    /// the lock of a prepare could still acknowledge a plain write after it has answered.
     applied_min: u64,
 }
 

@@ -44,7 +44,7 @@ impl Draft {
             let added = added.remove(&number).unwrap_or_default();
             self.change_chunk(number, |entries, leader| {
                 plan.apply(entries, (added, 0), leader);
-                // A removal of nothing needs a dot too, as in a head.
+                // An edit that removes nothing still needs a dot, as it does in a head.
                 edit.is_removal()
             });
         }
@@ -116,7 +116,8 @@ impl Draft {
         added
     }
 
-    /// Gives a chunk the dots that `change` takes, or else one if it removes any or returns `true`.
+    /// Applies `change` to a chunk, which gets the dots that `change` takes. A chunk that has no
+    /// new dot yet still gets one if an entry was removed or `change` returns `true`.
     fn change_chunk(
         &mut self,
         number: u16,

@@ -54,9 +54,9 @@ pub(crate) struct GatherOp {
 struct Round {
     id: OperationId,
     replicas: Replicas,
-    /// Set while it awaits the acknowledgements of this page's repair.
+    /// Set while the round awaits the acknowledgements of this page's repair.
     repairing: Option<Page>,
-    /// Set once it has a quorum, and only waits a little for a further replica.
+    /// Set once the round has a quorum, and only waits a little for a further replica.
     is_probing: bool,
 }
 
@@ -199,7 +199,8 @@ impl GatherOp {
     }
 
     /// Whether a write needs to know all members, and the clocks of a page have a gap that may be
-    /// an add. Usually it is an event that only anti-entropy spreads, such as one of the sweeper.
+    /// an add. Usually the gap is an event that only anti-entropy spreads, such as one of the
+    /// sweeper.
     fn may_miss_adds(&self, page: &Page) -> bool {
         matches!(self.purpose, Purpose::Write(_))
             && self.progress.range.is_some()
@@ -220,7 +221,8 @@ impl GatherOp {
         true
     }
 
-    /// Takes a merged page, once what it shows is durable on a majority if it was read from one.
+    /// Accepts a merged page. If the page was read from a majority, first makes what it shows
+    /// durable on a majority.
     fn repair(mut self: Box<Self>, cx: &mut Context<'_>, page: Page) {
         let (partition, quorum) = (self.routing.place.partition, self.quorum(cx.view));
         let (is_joint, round) = (cx.view.joint_replicas(partition).is_some(), &self.round);

@@ -22,12 +22,12 @@ pub(crate) struct ChunkReader {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load<'a> {
     pub(crate) owner: &'a Key,
-    /// In ascending order.
+    /// The numbers of the chunks to read, in ascending order.
     pub(crate) numbers: &'a [u16],
-    /// It ends after the chunk that reaches so many bytes.
+    /// The load ends after the chunk that brings it to this many bytes.
     pub(crate) bytes_max: usize,
-    /// Whether the records will be replaced. It then waits for their locks, and a corrupt chunk
-    /// that no replica can repair is returned as a void object.
+    /// Whether the records will be replaced. The load then waits for their locks, and a corrupt
+    /// chunk that no replica can repair is returned as a void object.
     pub(crate) is_for_write: bool,
 }
 
@@ -91,7 +91,7 @@ impl ChunkReader {
                 break;
             }
         }
-        // By the time that the last has arrived, the others are likely to be in the cache.
+        // By the time that the last record has arrived, the others are likely to be in the cache.
         if let Some(&token) = blocked.last() {
             for (key, object) in found {
                 let index = index_entries(cx.table, key.token);

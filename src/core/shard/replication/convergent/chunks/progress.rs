@@ -19,7 +19,7 @@ use crate::ordering::CollectMap;
 use crate::redis::aborted;
 use crate::shard::protocol::Selection;
 
-/// The chunks in the first page of a range. Each page doubles that.
+/// The chunks in the first page of a range. Each further page has twice as many.
 const FIRST_PAGE: usize = 8;
 
 /// The answer of a replica, or the merge of several. All contexts are filled.
@@ -28,7 +28,7 @@ pub(super) struct Page {
     pub(super) head: Object,
     pub(super) chunks: BTreeMap<u16, Object>,
     pub(super) known: PartitionClock,
-    /// The first chunk that it does not cover, unless it covers all that were asked for.
+    /// The first chunk that the page does not cover; `None` if it covers all requested chunks.
     pub(super) next: Option<u16>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Progress {
     pub(super) chunks: BTreeMap<u16, Object>,
     chunk_bytes: usize,
     pub(super) range: Option<Range>,
-    /// Set while the counts of the replicas may spare it the range.
+    /// Set while the replicas' own counts may make it unnecessary to read the range.
     pub(super) counting: Option<Counting>,
     /// The events that some page reflects, and those that every page does.
     pub(super) seen: PartitionClock,
@@ -50,9 +50,9 @@ pub(super) struct Progress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Range {
     first: u16,
-    /// It ends once it has so many members or bytes.
+    /// The range ends once it has this many members or bytes.
     enough: Size,
-    /// Whether it only counts the members.
+    /// Whether the members are only counted.
     pub(super) is_counting: bool,
     limit: usize,
     witness: Option<Dot>,
@@ -88,7 +88,7 @@ impl Page {
         self.head.dots().eq(merged.head.dots()) && merged.chunks.iter().all(|it| self.has(it))
     }
 
-    /// What it says of a chunk that it leaves out.
+    /// The object that this page implies for a chunk that it leaves out.
     fn absent(&self) -> Object {
         Object { entries: Vec::new(), ctx: self.known.bases() }
     }
@@ -108,7 +108,7 @@ impl Range {
         }
     }
 
-    /// All members, unless they have more than so many bytes.
+    /// A range of all members, which ends early if they take more than `bytes` bytes.
     pub(super) fn up_to(bytes: usize) -> Self {
         Self::new(0, Size::new(usize::MAX, bytes.saturating_add(1)))
     }
@@ -161,7 +161,7 @@ impl Progress {
         (range.size, range.next) = (Size::new(members, bytes), None);
     }
 
-    /// The next page; `None` if it is done.
+    /// The next page; `None` if the read is done.
     pub(super) fn selection(&self) -> Option<Selection> {
         if self.counting.is_some() {
             return Some(Selection::Count);

@@ -14,7 +14,7 @@ const SLICE_ENTRIES: usize = 1_024;
 pub(super) struct Survey {
     next: Option<Token>,
     last: Token,
-    /// Names the collection that it has found last.
+    /// Names the collection that the survey found last.
     found: Option<Token>,
 }
 

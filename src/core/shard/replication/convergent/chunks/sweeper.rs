@@ -53,7 +53,7 @@ struct Sweep {
     /// The ring epoch since which the shard owns that partition, and its clock at the start.
     since: u32,
     clock: PartitionClock,
-    /// The events up to which it then had everything that any holder has.
+    /// The events up to which this replica then had everything that any holder has.
     stable: PartitionClock,
     next: u16,
     loader: ChunkReader,
@@ -173,7 +173,8 @@ impl Sweep {
         let head = owned.filled(owner.token, head);
         let (spans, mut records) = (Spans::of(&head), Records::new());
         for (key, chunk) in chunks {
-            // A corrupt chunk keeps failing the reads of its collection, until that is deleted.
+            // A corrupt chunk keeps failing the reads of its collection, until the collection is
+            // deleted.
             let is_lost = chunk.is_void();
             self.found.members += i64::from(is_lost && is_split(&head));
             records.extend(owned.rewrite((key, &chunk), |entries, next_dot| {

@@ -1,7 +1,8 @@
 //! What the leader of a convergent write reads of a split collection.
 //!
-//! After the pre-read of the head, it gathers the chunks of the members that the write names, and
-//! merges them with its own. A removal that may take the last member also looks for another one.
+//! After the pre-read of the head, the leader gathers the chunks of the members that the write
+//! names, and merges them with its own. A removal that may take the last member also looks for
+//! another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +26,8 @@ use crate::shard::replication::write::{Versions, pre_read};
 use crate::shard::view::Routing;
 use crate::time::Mono;
 
-/// By how many members the tally of a collection may be too high, and a removal still finds out
-/// that it has emptied it. Beyond that the sweeper does.
+/// A removal still notices that it has emptied a collection if the tally is too high by at most
+/// this many members. With a larger error, the sweeper notices instead.
 const TALLY_MARGIN: usize = 64;
 /// More than an entry takes besides its name and value, in bytes.
 const ENTRY_BYTES_MAX: usize = 64;
@@ -36,11 +37,12 @@ const ENTRY_BYTES_MAX: usize = 64;
 pub(super) struct Writing {
     request: Box<Request>,
     deadline: Mono,
-    /// The head from its pre-read, if it goes ahead without them.
+    /// The head from the pre-read, if the write may go ahead without the other replicas' chunks.
     fallback: Option<Object>,
 }
 
-/// What a write has of other replicas' records, and so far of its leader's.
+/// The records that a write has gathered from other replicas, and those that it has loaded so far
+/// from its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gathered {
     progress: Progress,
@@ -50,11 +52,11 @@ pub(crate) struct Gathered {
 /// The chunks that a write meets at its leader.
 #[derive(Debug, Default)]
 pub(crate) struct Chunks {
-    /// Those of the members that it names.
+    /// The chunks of the members that the write names.
     pub(crate) named: BTreeMap<u16, Object>,
-    /// The members of the others, if they were all read.
+    /// The members of the other chunks, if they were all read.
     rest: Option<Vec<Pair>>,
-    /// Whether the others are certain to have none.
+    /// Whether the other chunks are certain to have no members.
     pub(crate) is_rest_empty: bool,
     /// The size beyond which new members go to chunks.
     pub(crate) head_bytes_max: usize,
@@ -144,7 +146,8 @@ impl Gathered {
         range.map_or(Ok(()), |range| check_whole(&self.progress.head, range))
     }
 
-    /// Merges it with the leader's own records. Returns the head, with its context filled.
+    /// Merges the gathered records with the leader's own records. Returns the head, with its
+    /// context filled.
     pub(crate) fn merge(
         &mut self,
         cx: &mut Context<'_>,
