@@ -140,7 +140,7 @@ pub enum Fact {
         /// The clock's digest.
         clock: u64,
     },
-    /// Its progress in ring changes and rebuilds. From feature level 2 on.
+    /// The node's progress in ring changes and rebuilds. From feature level 2 on.
     Ring(super::ring::Report),
 }
 

@@ -141,8 +141,8 @@ pub enum Input {
     },
     /// A local shard's partition clock digests, to be gossiped to the other replicas.
     Digests(Vec<(PartitionId, u64)>),
-    /// The log is durable up to this record, from any writer. Passed at least once a second while
-    /// the log grows.
+    /// The WAL is durable up to this record, from any writer. Passed at least once a second while
+    /// the WAL grows.
     Stored {
         /// Log sequence number of the newest one.
         records: u64,
@@ -375,7 +375,8 @@ impl Cluster {
         let is_idle = self.consensus.is_idle(now);
         let joined = self.joins.on_tick(&view, &self.bootstrap.intents, is_idle);
         let defined = self.buckets.on_tick(&self.cx).filter(|_| is_idle && is_checked);
-        // Without a majority those cannot be decided, so they must not hold up a forced removal.
+        // Without a majority, joins and bucket changes cannot be decided, so they must not hold up
+        // a forced removal.
         let was_forcing = self.ring.is_forcing();
         let next = joined.or(defined).map(|layout| {
             self.ring.forced_link().unwrap_or(NextLink { layout, forced_voters: None })

@@ -105,7 +105,7 @@ impl Layout {
     }
 
     /// Applies all of a bucket change but `single_partition` and `convergent`, and returns whether
-    /// it changed anything. A refused one changes nothing.
+    /// it changed anything. A refused change changes nothing.
     pub(super) fn change_settings(
         &mut self,
         Definition { bucket, index, fields, .. }: &Definition,

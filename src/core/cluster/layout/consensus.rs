@@ -291,8 +291,8 @@ impl Consensus {
     }
 
     fn on_progress(&mut self, cx: &mut Context, progress: Progress) -> Option<Outcome> {
-        // A bootstrap has one proposer and needs every answer, so starting over only loses those
-        // that it has.
+        // A bootstrap has one proposer and needs every answer, so starting over only loses the
+        // answers so far.
         if let Some((_, until)) = self.current.as_mut().filter(|_| cx.chain.newest().is_none()) {
             *until = (*until).max(cx.now.mono.plus_ms(BOOTSTRAP_SILENCE_MS));
         }

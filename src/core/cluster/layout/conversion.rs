@@ -1,4 +1,4 @@
-//! The stages of a conversion in the layout. `shard/conversion/` does their work.
+//! The stages of a conversion in the layout. `shard/features/conversion/` does their work.
 
 use crate::api::conversion::{Conversion, ConversionStep, Progress, Stage};
 use crate::api::search::Definition;
@@ -31,7 +31,7 @@ impl Layout {
         Err(Fault::BadBucket { text })
     }
 
-    /// Applies a step, and returns whether anything changed. A refused one changes nothing.
+    /// Applies a step, and returns whether anything changed. A refused step changes nothing.
     pub(super) fn convert(
         &mut self,
         definition: &Definition,

@@ -289,12 +289,12 @@ pub impl Layout {
         self.feature_level >= LEVEL_3
     }
 
-    /// The same for level 4, which the third release cannot read.
+    /// Whether the features of level 4 are on. The third release cannot read them.
     fn has_level_4(&self) -> bool {
         self.feature_level >= super::LEVEL_4
     }
 
-    /// The same for level 5, which the fourth release cannot read.
+    /// Whether the features of level 5 are on. The fourth release cannot read them.
     fn has_level_5(&self) -> bool {
         self.feature_level >= super::LEVEL_5
     }
@@ -503,7 +503,7 @@ impl LayoutForm {
     }
 }
 
-/// Whether a ring of so many partitions and replicas can exist.
+/// Whether a ring with these numbers of partitions and replicas can exist.
 pub(crate) fn ring_is_valid(partitions: u16, replicas: u8) -> bool {
     partitions.is_power_of_two()
         && partitions <= limits::PARTITIONS_MAX

@@ -2,9 +2,9 @@
 //! are convergent.
 //!
 //! These policies decide where and how keys are stored, so a bucket that exists changes them in two
-//! layouts. The first closes the bucket. The second switches it, once `shard/admin/partitioning.rs`
-//! has found it empty on every node. Each step names the epoch in which it was chosen, and is void
-//! in any other.
+//! layouts. The first closes the bucket. The second switches it, once
+//! `shard/features/admin/partitioning.rs` has found it empty on every node. Each step names the
+//! epoch in which it was chosen, and is void in any other.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +63,7 @@ impl Layout {
     }
 
     /// Applies a bucket change or a step towards it, and returns whether anything changed. A
-    /// refused one changes nothing.
+    /// refused change changes nothing.
     pub(crate) fn define(&mut self, definition: &Definition) -> Result<bool, Fault> {
         if let Some(change) = &definition.redis {
             return self.change_redis(change);

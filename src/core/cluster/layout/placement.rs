@@ -11,7 +11,7 @@
 //!
 //! Invariants of the result: each replica set has min(replicas, owners) distinct nodes; no zone has
 //! more than [`zone_ceiling`] nodes in a replica set; each node holds exactly its quota; each node
-//! is first in the floor or ceiling of its share of the replica sets. Source: ours, after the
+//! is first in the floor or ceiling of its share of the replica sets. Source: adapted from the
 //! layout optimiser of Garage (minimum-cost flow) and strategy 3 of the Dynamo paper.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

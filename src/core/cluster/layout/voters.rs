@@ -23,7 +23,7 @@ pub(super) fn choose(cluster: ClusterId, roles: &BTreeMap<NodeId, Role>) -> Vec<
     let members = in_turns(members, |role| &role.zone);
     let mut voters = in_turns(members, Role::site);
     voters.truncate(VOTERS_MAX);
-    // The last voter is always one of a site that has the most.
+    // The last voter always belongs to a site with the most voters.
     while has_indispensable_site(&voters) {
         voters.pop();
     }

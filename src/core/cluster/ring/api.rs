@@ -58,7 +58,7 @@ pub enum Command {
     Cancel,
     /// Removes dead members at once, even without a majority of the voters or of the replicas.
     ForceRemove(Vec<String>),
-    /// Changes the replication factor of a site. The first one makes its members owners.
+    /// Changes the replication factor of a site. A site's first factor makes its members owners.
     SetSiteReplicas {
         /// The site's name.
         site: String,

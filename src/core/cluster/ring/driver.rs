@@ -16,7 +16,7 @@ use crate::time::Mono;
 const CHECK_MS: u64 = 100;
 /// Time that a member leaves to each member before it, in milliseconds.
 const TURN_MS: u64 = 500;
-/// The most members that one waits for.
+/// The most members whose turns a member waits for.
 const TURNS_MAX: usize = 4;
 
 /// The control plane's state of ring changes. None of it needs to survive a crash.
@@ -69,7 +69,7 @@ impl Driver {
         self.forced_link().is_some()
     }
 
-    /// The link of that forced removal.
+    /// The link of the forced removal that is being proposed.
     pub(crate) fn forced_link(&self) -> Option<NextLink> {
         let prepared = self.commands.front()?.prepared.as_ref()?;
         let forced_voters = Some(prepared.forced_voters.clone()?);

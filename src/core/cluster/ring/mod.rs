@@ -48,9 +48,9 @@
 //! The joint stage ends when every new owner has received its partitions. The moved stage ends when
 //! every living old owner has handed over, and enough of each old set know of the move.
 //!
-//! "Enough" is as many as meet every majority of the set: two of three. Only members of the set
-//! that reads use coordinate writes. What a `strict` read shows is made durable on a majority of
-//! both sets.
+//! "Enough" is as many as meet every majority of the set: two of three. Writes are coordinated only
+//! by members of the set that serves reads. What a `strict` read shows is made durable on a
+//! majority of both sets.
 //!
 //! A change can be cancelled while it is queued or joint. It begins only while every owner is up,
 //! apart from those that are being removed as dead.
@@ -76,10 +76,11 @@
 //!
 //! # Dead nodes
 //!
-//! A node counts as dead if the member that takes the command cannot reach it. It loses its vote at
-//! once, and no stage waits for it. If a joint change needs data on it, that change is abandoned
-//! and begins again without it. The removal is refused if some partition would be left with too few
-//! replicas to meet every majority. A replica that is known to be rebuilding does not count.
+//! A node counts as dead if the member that takes the command cannot reach it. A dead node loses
+//! its vote at once, and no stage waits for it. If a joint change needs data on it, that change is
+//! abandoned and begins again without it. The removal is refused if some partition would be left
+//! with too few replicas to meet every majority. A replica that is known to be rebuilding does not
+//! count.
 //!
 //! `force-remove` takes nodes out of every replica set in one link, and queues a change that fills
 //! the sets up again. Without a majority of the voters, every surviving member must agree, because

@@ -43,7 +43,8 @@ pub(in crate::cluster) struct SiteChanges {
     /// The replication factor before a forced removal in a cluster with sites, until the survivors
     /// have copied from one another. An acknowledged write may be on only one of them.
     pub(super) former_replicas: Option<u8>,
-    /// By partition, the ring epoch of the last forced removal that took a majority of it.
+    /// By partition, the ring epoch of the last forced removal that took a majority of its
+    /// replicas.
     pub(super) majority_losses: BTreeMap<u16, u32>,
 }
 
@@ -64,7 +65,7 @@ pub(super) struct Change {
     /// The joining and leaving members that this change covers; the rest are queued.
     pub(super) joins: BTreeSet<NodeId>,
     pub(super) leaves: BTreeSet<NodeId>,
-    /// The replication factor of the target table. With sites, that of the resized one.
+    /// The replication factor of the target table. With sites, the factor of the resized site.
     pub(super) replicas: u8,
 }
 

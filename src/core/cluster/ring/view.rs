@@ -15,7 +15,7 @@ pub(crate) struct RingView<'a> {
     gossip: &'a Gossip,
     detector: &'a FailureDetector,
     rollback: &'a RollbackDetector,
-    /// A member that has just started has no links yet, and would take all others for dead.
+    /// A member that has just started has no links yet, and would consider all others dead.
     pub(super) is_starting: bool,
 }
 
