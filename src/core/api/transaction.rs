@@ -147,7 +147,8 @@ pub enum Notice {
     /// Answer: the subscribed patterns. Needs feature level 3.
     ListPatterns,
     /// Asks whether a bucket is empty in the layout of this epoch. It is the only notice of its
-    /// broadcast, and has several answers (`shard/admin/census.rs`). From feature level 3 on.
+    /// broadcast, and has several answers (`shard/features/admin/census.rs`). From feature level 3
+    /// on.
     Census {
         bucket: BucketId,
         epoch: u64,

@@ -1,7 +1,7 @@
 //! What the blocking commands wait for.
 //!
 //! Their handlers never wait, as inside MULTI. A direct call that finds nothing gets the result
-//! [`Value::Blocked`], and is run again when a key changes; see `shard/redis/blocking.rs`.
+//! [`Value::Blocked`], and is run again when a key changes; see `shard/features/redis/blocking.rs`.
 //!
 //! The longest waiter is served first, whichever node it uses. Waiting times are compared by the
 //! nodes' clocks, to the millisecond. A client loses its turn if the leader changes at that moment

@@ -1,8 +1,8 @@
 //! Convergent buckets: counters, sets and hashes that any replica may change, and that merge.
 //!
-//! This file has the request. `entries.rs` has the stored form, and `shard/convergent/` the rules
-//! of a write. Source: the counter and the observed-remove set of Shapiro, Preguica, Baquero and
-//! Zawirski, "Conflict-free Replicated Data Types", SSS 2011.
+//! This file has the request. `entries.rs` has the stored form, and `shard/replication/convergent/`
+//! the rules of a write. Source: the counter and the observed-remove set of Shapiro, Preguica,
+//! Baquero and Zawirski, "Conflict-free Replicated Data Types", SSS 2011.
 //!
 //! A member that was removed after its add was acknowledged, or after a read showed it, stays
 //! removed until it is added again. For that, a read of a set or hash whose replicas differ waits

@@ -1,4 +1,4 @@
-//! Record locations, packed into eight bytes: segment, offset and size class. Source: ours, in the
+//! Record locations, packed into eight bytes: segment, offset and size class. Designed in the
 //! manner of Bitcask's keydir (Sheehy and Smith, 2010).
 //!
 //! A location identifies one version of one key. No two records ever share a location, because

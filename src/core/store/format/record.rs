@@ -6,8 +6,7 @@
 //! that one fsync made durable together. The group ends with a Commit that lists all of them, so
 //! recovery can tell a torn tail from corruption and can identify corrupt records.
 //!
-//! Source: ours; the torn-tail rule is that of Alagappan et al., "Protocol-Aware Recovery",
-//! FAST 2018.
+//! The torn-tail rule is that of Alagappan et al., "Protocol-Aware Recovery", FAST 2018.
 //!
 //! # The header
 //!

@@ -4,7 +4,7 @@
 //! it may be missing at any time. It is trusted only if its checksum is valid and it matches the
 //! sealed segment in MANIFEST exactly: node, number, salt, length, first and last record. The
 //! segment is sealed and fsynced before its sidecar is started, so a sidecar is never ahead of the
-//! WAL. Source: ours, in the manner of the hint files of Bitcask (Sheehy and Smith, 2010).
+//! WAL. Designed in the manner of the hint files of Bitcask (Sheehy and Smith, 2010).
 //!
 //! A sidecar is written in place and fsynced; its checksum shows whether it is complete. Corruption
 //! in a segment that has a sidecar is found by the scrub or by a read, not at startup.

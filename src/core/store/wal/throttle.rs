@@ -4,7 +4,7 @@
 //! in short steps with pauses, because clients share the disk, but never slower than the WAL grows.
 //! So the step size follows the append rate, and pauses stop when space is scarce. If that is not
 //! enough, the next segment is withheld until compaction catches up, which applies backpressure to
-//! writes. Source: ours, after the write stalls of LSM trees (Luo and Carey, "On Performance
+//! writes. Source: adapted from the write stalls of LSM trees (Luo and Carey, "On Performance
 //! Stability in LSM-based Storage Systems", 2019).
 //!
 //! When compaction runs:

@@ -9,7 +9,7 @@
 //! it replaces, so most writes read no record, however many keys there are. It stores that
 //! of a small collection too, which only the consensus log can replace without a read.
 //!
-//! The entries of one token never span two buckets. Source: ours, after Bitcask's keydir.
+//! The entries of one token never span two buckets. Source: adapted from Bitcask's keydir.
 
 #[cfg(test)]
 mod tests;
