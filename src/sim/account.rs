@@ -12,11 +12,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::rehearsal::Warning;
 use crate::{Outcome, World};
 
 /// Reasons for exemptions that several oracles share.
 pub(crate) const LOST_WRITE: &str = "a disk lost a write unnoticed, or its only copy";
 pub(crate) const INVERTED_TIMESTAMPS: &str = "a later write got an earlier timestamp";
+
+const WARNINGS_SHOWN_MAX: usize = 10;
 
 /// The account of one run, or the sum of many.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub struct Account {
     pub exemptions: BTreeMap<&'static str, u64>,
     /// How often an oracle came to each verdict.
     pub verdicts: BTreeMap<&'static str, u64>,
+    /// What any run has found doubtful in the scenario file.
+    pub warnings: BTreeSet<Warning>,
 }
 
 /// Numbers of runs.
@@ -78,12 +83,23 @@ impl Account {
             sum.runs += faults.runs;
             sum.scripted_missed += faults.scripted_missed;
         }
+        self.warnings.extend(other.warnings.iter().cloned());
         for (verdict, count) in &other.verdicts {
             *self.verdicts.entry(verdict).or_default() += count;
         }
         for (reason, runs) in &other.exemptions {
             *self.exemptions.entry(reason).or_default() += runs;
         }
+    }
+
+    /// The first warnings as lines for people.
+    pub fn shown_warnings(&self) -> Vec<String> {
+        let shown = self.warnings.iter().take(WARNINGS_SHOWN_MAX);
+        let more = self.warnings.len() - shown.len();
+        shown
+            .map(|warning| format!("warning: {warning}"))
+            .chain((more > 0).then(|| format!("and {more} more")))
+            .collect()
     }
 
     /// Each kind of scripted fault that was not injected, and how often.
@@ -104,6 +120,14 @@ impl Bookkeeper {
         let faults = self.account.faults.entry(fault).or_default();
         (faults.injected, faults.runs) = (faults.injected + 1, 1);
         faults.scripted_missed = faults.scripted_missed.saturating_sub(may_be_scripted.into());
+    }
+
+    pub(crate) fn missed_faults(&self) -> Vec<(&'static str, u64)> {
+        self.account.missed_faults().collect()
+    }
+
+    pub(crate) fn warn(&mut self, line: Option<usize>, text: String) {
+        self.account.warnings.insert(Warning { line, text });
     }
 
     /// Notes that the checks of some invariants have run; `ids` are separated by spaces.

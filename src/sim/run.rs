@@ -30,6 +30,7 @@ use super::{
 };
 use crate::OptionsExt;
 use crate::faults::Planned;
+use crate::rehearsal::{at_line, warnings};
 
 /// Time limit for other nodes to complete the logged batches of failed coordinators.
 const FINISHING_US: u64 = 60_000_000;
@@ -197,13 +198,18 @@ fn work(world: &mut World) {
 /// Schedules the steps and the faults from now on, and starts the random clients.
 pub(super) fn schedule_work(world: &mut World) {
     world.env.bootstrapped_us = world.env.now_us;
+    warnings::check_pin(world);
     let mut planner = Planner::new(&world.scenario, &world.env.rng);
     let (drawn, scripted) = (planner.draw_faults(), &world.scenario.steps);
     let newcomers = planner.newcomer_starts(&[&drawn[..], scripted].concat());
     for (index, step) in drawn.iter().chain(scripted).enumerate() {
         match step.action.clone() {
-            Action::Fault(fault) => Planned { fault, is_scripted: index >= drawn.len() }
-                .schedule(&mut world.env, step.at_us),
+            Action::Fault(fault) => {
+                let scripted = index.checked_sub(drawn.len());
+                let line = scripted.and_then(|index| world.env.trace.journal.lines.of_step(index));
+                Planned { fault, is_scripted: scripted.is_some(), line }
+                    .schedule(&mut world.env, step.at_us);
+            }
             Action::Ask(operation) => {
                 world.env.schedule(step.at_us, SimEvent::Ask(Box::new(operation)));
             }
@@ -327,15 +333,17 @@ pub(super) fn await_batches_and_hints(world: &mut World) {
 
 /// Compares the final values with the scenario's expectations.
 pub(super) fn check_expected_values(world: &mut World) {
-    for expectation in world.scenario.expects.clone() {
+    for (index, expectation) in world.scenario.expects.clone().into_iter().enumerate() {
         let Expectation::Values(key, mut expected) = expectation else { continue };
         let mut found = world.truth.final_values.get(&key).cloned().unwrap_or_default();
         found.sort();
         expected.sort();
         if found != expected {
             let (found, expected) = (Answered::Values(found), Answered::Values(expected));
-            let text = format!("expected {expected} at the end, found {found}");
-            world.truth.history.violate(SCENARIO, &key, text);
+            let name = key.bytes.escape_ascii();
+            let text = format!("expected {expected} for {name} at the end, but found {found}");
+            let line = world.env.trace.journal.lines.expects.get(index).copied();
+            world.truth.history.violate(SCENARIO, &key, at_line(line, &text));
         }
     }
 }

@@ -21,6 +21,7 @@ fn the_page_is_current() {
     page.section(&file("literals"), "Values");
     settings(&mut page);
     page.section(&file("steps"), "Other settings");
+    page.section(&file("cluster"), "Pinning a key");
     page.section(&file("sites"), "Sites");
     page.section(&file("cluster"), "Buckets and zones");
     page.section(&file("steps"), "Faults");
@@ -30,6 +31,7 @@ fn the_page_is_current() {
     });
     page.table(["`do`", "effect", "fields"], faults);
     page.section(&file("steps"), "Requests");
+    page.section(&file("prompt"), "Words of the `dev` prompt");
     page.section(&file("commands"), "Redis commands");
     page.section(&file("steps"), "Expectations");
 

@@ -36,14 +36,14 @@ pub(super) fn tables(account: &Account) -> String {
         rows.push(format!("\n  {:>8}  exemption", "in runs"));
     }
     rows.extend(account.exemptions.iter().map(|(reason, runs)| format!("  {runs:8}  {reason}")));
-    format!("\n{}\n{}", rows.join("\n"), missed_faults(account))
+    format!("\n{}\n{}{}", rows.join("\n"), warnings(account), missed_faults(account))
 }
 
 /// What one run has left out; empty if it has left out nothing.
 pub(super) fn gaps(account: &Account) -> String {
     let skipped = account.invariants.iter().filter(|(_, it)| it.skipped > 0).map(|(id, _)| *id);
     let excused = account.exemptions.keys().copied();
-    let mut text = missed_faults(account);
+    let mut text = warnings(account) + &missed_faults(account);
     for (name, items, separator) in
         [("not checked", skipped.collect::<Vec<_>>(), " "), ("excused", excused.collect(), "; ")]
     {
@@ -53,6 +53,10 @@ pub(super) fn gaps(account: &Account) -> String {
         }
     }
     text
+}
+
+fn warnings(account: &Account) -> String {
+    account.shown_warnings().iter().flat_map(|line| ["  ", line, "\n"]).collect()
 }
 
 fn missed_faults(account: &Account) -> String {
@@ -70,5 +74,6 @@ pub(super) fn json(account: &Account) -> Value {
         "faults": account.faults,
         "exemptions": account.exemptions,
         "verdicts": account.verdicts,
+        "warnings": account.warnings.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })
 }

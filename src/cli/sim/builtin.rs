@@ -71,6 +71,7 @@ const SCENARIOS: &[(&str, &str)] = scenarios![
     "single_partition_databases",
     "sloppy_quorum_and_hints",
     "slow_disk",
+    "split_cart",
     "stale_context_after_delete",
     "subscriber_moves",
     "tracked_keys",

@@ -64,8 +64,7 @@ impl Replay {
             Some(expected) if expected != hash => Err(Failure::Failed(format!(
                 "expected hash {expected:032x}: the code or the scenario has changed"
             ))),
-            Some(_) | None if one.violations.is_empty() => Ok(()),
-            Some(_) | None => Err(verdict::broken()),
+            Some(_) | None => verdict::result(&one),
         }
     }
 }

@@ -146,7 +146,7 @@ impl Run {
                 Shape::Json => verdict::json(&outcome),
             })?;
         }
-        if outcome.violations.is_empty() { Ok(()) } else { Err(verdict::broken()) }
+        verdict::result(&outcome)
     }
 }
 

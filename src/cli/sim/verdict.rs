@@ -89,7 +89,8 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
     )
     .expect("writing to a String cannot fail");
     for violation in outcome.violations.iter().take(SHOWN_MAX) {
-        writeln!(text, "  {violation}").expect("writing to a String cannot fail");
+        writeln!(text, "  {}", report::headline(violation))
+            .expect("writing to a String cannot fail");
     }
     if outcome.violations.len() > SHOWN_MAX {
         writeln!(text, "  and {} more", outcome.violations.len() - SHOWN_MAX)
@@ -147,6 +148,13 @@ pub(super) fn panicked_json(name: &str, seed: u64, panic: &str) -> String {
 /// The error that a command returns when it finds a violation.
 pub(super) fn broken() -> Failure {
     Failure::Failed(String::from("an invariant was violated; see the run above"))
+}
+
+/// How a command ends after this run. It repeats a failed expectation, which the timeline may have
+/// pushed off the screen.
+pub(super) fn result(outcome: &Outcome) -> Result<(), Failure> {
+    let Some(first) = outcome.violations.first() else { return Ok(()) };
+    Err(report::failed_expectation(first).map_or_else(broken, Failure::Failed))
 }
 
 /// The commands that reproduce and minimise the run.

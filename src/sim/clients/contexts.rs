@@ -54,6 +54,10 @@ impl Client {
                 .map(|cached| Claimed::token(&cached.token, Claim::Seen(cached.seen.clone()))),
             Context::Forged(forgery) => self.forge(io, key, forgery),
         };
+        if claimed.is_none() && context == Context::LastRead {
+            let text = "no context was sent: this client had not read the key with `siblings`";
+            self.warn(io.env, text);
+        }
         claimed.unwrap_or_else(|| {
             // A retry through another node lacks this connection's implicit context.
             let is_once = io.id_of_write(self.index).is_none();

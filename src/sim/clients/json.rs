@@ -209,11 +209,12 @@ impl Client {
     ) {
         self.pace.begin_operation();
         if !io.connect(self.index, operation.via) {
+            let why = format!("n{} was not running", operation.via.unwrap_or_default() + 1);
+            if operation.expect.is_none() {
+                self.warn(io.env, &format!("the request was skipped: {why}"));
+            }
             if let Some(expected) = operation.expect.filter(|e| *e != Answered::Unknown) {
-                let via = operation.via.unwrap_or_default() + 1;
-                let text = format!(
-                    "n{via} is not accepting requests, but the expected reply is {expected}"
-                );
+                let text = io.env.trace.journal.mismatch(self.index, &expected, &why);
                 let keys = operation.request.keys();
                 let key = keys.first().map_or_else(|| Key::plain(""), |key| (*key).clone());
                 io.truth.history.violate(invariant, &key, text);
@@ -244,6 +245,13 @@ impl Client {
         }
         self.ask(io, prepared, expect);
         self.pending.as_mut().expect("it was just sent").needs_only_its_site = needs_only_its_site;
+    }
+
+    /// Warns of the request under way, if it is a step of a file.
+    pub(super) fn warn(&self, env: &mut Env, text: &str) {
+        if let Some(line) = env.trace.journal.line(self.index) {
+            env.books.warn(Some(line), text.to_owned());
+        }
     }
 
     /// Builds the bookkeeping and the JSON line of a request.
@@ -560,7 +568,7 @@ impl Client {
         if let Some((expected, invariant)) = &pending.expect
             && *expected != Answered::Unknown
         {
-            let text = format!("expected the reply {expected}, got none");
+            let text = io.env.trace.journal.wrong_reply(self.index, expected, None);
             io.truth.history.violate(invariant, &pending.kind.key(), text);
         }
     }
@@ -634,7 +642,7 @@ impl Pending {
                 answer,
             )
         {
-            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
+            let text = io.env.trace.journal.wrong_reply(client, expected, Some(bytes));
             io.truth.history.violate(invariant, &self.kind.key(), text);
         }
         let is_late = answer.code.as_deref().is_some_and(|code| liveness::LATE.contains(&code));

@@ -5,6 +5,7 @@
 //! is reported if it was not injected.
 
 use super::{Fault, NodeFault, RingStep, operator, process};
+use crate::rehearsal::warnings;
 use crate::world::{Env, SimEvent};
 use crate::{Action, Step, World};
 
@@ -15,6 +16,8 @@ const RETRY_US: u64 = 100_003;
 pub(crate) struct Planned {
     pub(crate) fault: Fault,
     pub(crate) is_scripted: bool,
+    /// Its line, if it is a step of a file.
+    pub(crate) line: Option<usize>,
 }
 
 impl Planned {
@@ -59,7 +62,11 @@ impl World {
             self.env.recorded.push(Step { at_us, action: Action::Fault(planned.fault.clone()) });
         }
         let name = planned.fault.word();
-        if self.on_fault(planned.fault) {
+        let is_injected = match planned.line {
+            Some(line) => warnings::inject(self, line, planned.fault),
+            None => self.on_fault(planned.fault),
+        };
+        if is_injected {
             self.env.books.inject(name, planned.is_scripted);
         }
     }

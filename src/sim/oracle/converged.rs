@@ -12,6 +12,8 @@ use peerage_core::shard::Record;
 
 use super::liveness;
 use crate::clients::SCENARIO;
+use crate::rehearsal::at_line;
+use crate::report::words::span;
 use crate::scenario::Expectation;
 use crate::world::{Host, Place, World};
 
@@ -100,10 +102,15 @@ pub(super) fn await_early_purges(world: &mut World, is_wanted: impl Fn(&Record) 
 
 /// Waits for convergence within the scenario's time limit, if it sets one.
 pub(crate) fn await_expected_convergence(world: &mut World, healed_us: u64) {
-    for expectation in world.scenario.expects.clone() {
+    for (index, expectation) in world.scenario.expects.clone().into_iter().enumerate() {
         let Expectation::Converged(within_us) = expectation else { continue };
-        let differences = differences_until(world, healed_us + within_us);
-        report_all(world, SCENARIO, differences);
+        let line = world.env.trace.journal.lines.expects.get(index).copied();
+        for (key, found) in differences_until(world, healed_us + within_us) {
+            let (name, limit) = (key.bytes.escape_ascii(), span(within_us));
+            let text =
+                format!("expected the replicas of {name} to agree within {limit}, but {found}");
+            world.truth.history.violate(SCENARIO, &key, at_line(line, &text));
+        }
     }
 }
 
@@ -232,13 +239,22 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
         }
         let Some(first) = places.first().map(held) else { continue };
         if let Some(other) = places.iter().find(|place| held(place) != first) {
-            let (one, other) = (places[0], *other);
             let text =
-                format!("n{} holds {first:?} and n{} holds {:?}", one + 1, other + 1, held(&other));
+                format!("{} and {}", holding(places[0], &first), holding(*other, &held(other)));
             found.push((key.clone(), text));
         }
     }
     found
+}
+
+/// Says which versions of a key a node holds.
+fn holding(place: Place, versions: &BTreeMap<Dot, Bytes>) -> String {
+    let shown: Vec<_> = versions
+        .iter()
+        .map(|(dot, value)| format!("\"{}\" ({dot})", value.escape_ascii()))
+        .collect();
+    let shown = if shown.is_empty() { String::from("nothing") } else { shown.join(", ") };
+    format!("n{} holds {shown}", place + 1)
 }
 
 #[cfg(test)]

@@ -229,7 +229,7 @@ impl OrderedClient {
             && !is_expected(&expected, &told, &answer)
             && !io.truth.retries.takes(io.env.now_us, invariant, &running.request, code)
         {
-            let text = format!("expected the reply {expected}, got {}", bytes.escape_ascii());
+            let text = io.env.trace.journal.wrong_reply(client, &expected, Some(bytes));
             io.truth.history.violate(invariant, &key, text);
         }
         if running.purpose == Purpose::Work {

@@ -222,6 +222,7 @@ impl RedisClients {
             connection: number,
             keys,
             writes: commands.iter().any(|it| words::writes(it)),
+            line: Some(origin.line),
             blocks: words::blocks(&commands[0]),
             ..Exchange::default()
         };
@@ -301,7 +302,10 @@ impl RedisClients {
     fn record(&mut self, io: &mut Io<'_>, pending: Pending, (verdict, value): (Verdict, Value)) {
         let Pending { request, mut exchange, replies, .. } = pending;
         let Request { commands, origin, .. } = &self.workload.requests[request];
-        (exchange.verdict, exchange.reply) = (verdict, reply::shown(&value));
+        let explained =
+            words::is(&commands[0], "KV.EXPLAIN").then(|| reply::explained(&value)).flatten();
+        (exchange.verdict, exchange.reply) =
+            (verdict, explained.unwrap_or_else(|| reply::shown(&value)));
         exchange.latency_us = io.env.elapsed_us() - exchange.sent_us;
         self.acknowledged += usize::from(exchange.writes && verdict == Verdict::Ok);
         let (lasting, first) = (&mut self.senders[origin.sender].lasting, &commands[0]);
@@ -427,10 +431,7 @@ fn answered(client: usize, verdict: Verdict, value: &Value) -> Details {
     Details { facts, ..Details::text(reply::shown(value)) }
 }
 
-fn mismatch(
-    Origin { expected, line, .. }: &Origin,
-    Exchange { text, reply, .. }: &Exchange,
-) -> String {
-    let expected: Vec<String> = expected.iter().map(ToString::to_string).collect();
-    format!("line {line}: expected {} from {text}, got {reply}", expected.join(" or "))
+fn mismatch(origin: &Origin, exchange: &Exchange) -> String {
+    let expected: Vec<String> = origin.expected.iter().map(ToString::to_string).collect();
+    exchange.mismatch(&expected.join(" or "), &exchange.verdict.describe(&exchange.reply))
 }

@@ -1,6 +1,6 @@
 //! The record of each request of a scenario's own clients, and of the values that remained.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use peerage_core::hash::Key;
@@ -8,10 +8,12 @@ use peerage_core::ordering::OrderBy;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::reply;
+use super::summary::span;
+use super::warnings::Uninjected;
 use super::words::{self, TEXT_CHARS_MAX};
+use super::{Lines, at_line, reply};
 use crate::scenario::file::typed;
-use crate::{Place, Request};
+use crate::{Action, Answered, Place, Request, Scenario};
 
 pub(super) const NO_NODE: &str = "no node accepts the connection";
 pub(super) const NO_REPLY: &str = "the connection broke or timed out";
@@ -58,6 +60,9 @@ pub struct Exchange {
     pub(super) writes: bool,
     #[serde(skip)]
     pub(super) blocks: bool,
+    /// The line of its step.
+    #[serde(skip)]
+    pub(super) line: Option<usize>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -85,8 +90,19 @@ pub(crate) struct Journal {
     /// The acknowledged writes that no disk has in the end, if they were counted.
     pub(super) lost: Option<usize>,
     pub(super) audit: Option<super::losses::Audit>,
-    /// The clients with typed steps, and the request that each has under way.
-    typed: Vec<(String, Option<Exchange>)>,
+    pub(crate) lines: Lines,
+    pub(super) uninjected: Vec<Uninjected>,
+    typed: Vec<TypedClient>,
+}
+
+/// A client with typed steps.
+#[derive(Clone, Debug, Default)]
+struct TypedClient {
+    name: String,
+    /// The request under way.
+    open: Option<Exchange>,
+    /// The lines of the steps that it has not begun, in order.
+    lines: VecDeque<Option<usize>>,
 }
 
 impl Verdict {
@@ -103,6 +119,17 @@ impl Verdict {
         }
     }
 
+    /// What became of a request with this reply, as the end of a sentence.
+    pub(super) fn describe(self, reply: &str) -> String {
+        match self {
+            Self::Ok => format!("it returned {reply}"),
+            Self::Aborted => String::from("it was aborted"),
+            Self::Error => format!("it failed: {reply}"),
+            Self::Unknown => format!("its outcome is unknown: {reply}"),
+            Self::Refused => format!("it was refused: {reply}"),
+        }
+    }
+
     /// Whether the cluster was unavailable for the request.
     pub(super) fn is_outage(self) -> bool {
         matches!(self, Self::Refused | Self::Unknown)
@@ -112,6 +139,15 @@ impl Verdict {
 impl Exchange {
     pub(crate) fn ended_us(&self) -> u64 {
         self.sent_us + self.latency_us
+    }
+
+    /// Says that this request got `came` in place of the expected reply.
+    pub(super) fn mismatch(&self, expected: &str, came: &str) -> String {
+        let (request, node, time) = (&self.text, self.place + 1, span(self.sent_us));
+        at_line(
+            self.line,
+            &format!("expected {expected} from {request} via n{node} at {time}, but {came}"),
+        )
     }
 }
 
@@ -127,13 +163,20 @@ impl FinalValue {
 }
 
 impl Journal {
-    pub(super) fn of_typed_clients(names: &[String]) -> Self {
-        Self { typed: names.iter().map(|name| (name.clone(), None)).collect(), ..Self::default() }
+    pub(super) fn of_typed_clients(scenario: &Scenario, lines: &Lines) -> Self {
+        let client = |name: &String| TypedClient { name: name.clone(), ..TypedClient::default() };
+        let mut typed: Vec<_> = scenario.clients.iter().map(client).collect();
+        for (step, &line) in scenario.steps.iter().zip(&lines.steps) {
+            if let Action::Ask(operation) = &step.action {
+                typed[operation.client].lines.push_back(line);
+            }
+        }
+        Self { typed, ..Self::default() }
     }
 
     /// A newline-JSON client begins a request. Only those of the scenario's steps are recorded.
     pub(crate) fn begin(&mut self, client: usize, place: Place, request: &Request, sent_us: u64) {
-        let Some((name, open)) = self.typed.get_mut(client) else { return };
+        let Some(TypedClient { name, open, lines }) = self.typed.get_mut(client) else { return };
         let commands = [typed::words(request)];
         *open = Some(Exchange {
             client: name.clone(),
@@ -144,6 +187,7 @@ impl Journal {
             sent_us,
             reply: NO_NODE.into(),
             connection: client,
+            line: lines.pop_front().flatten(),
             keys: request.keys().into_iter().cloned().collect(),
             ..Exchange::default()
         });
@@ -151,34 +195,50 @@ impl Journal {
 
     /// An attempt ends with this line, or with none. The best attempt counts.
     pub(crate) fn note_attempt(&mut self, client: usize, line: Option<&[u8]>, now_us: u64) {
-        let Some((_, Some(open))) = self.typed.get_mut(client) else { return };
-        let answer: Value = line.and_then(|it| serde_json::from_slice(it).ok()).unwrap_or_default();
-        let code = answer["code"].as_str().unwrap_or_default();
-        let error =
-            || reply::failure(&format!("{code}: {}", answer["error"].as_str().unwrap_or("")));
-        let (verdict, value) = match (answer["ok"].as_bool(), code) {
-            // The reply to a question about the outcome.
-            (Some(true), _) if answer["outcome"].is_string() => return,
-            (Some(true), _) => {
-                let fields = ["value", "values", "previous", "count", "keys", "deleted", "changed"];
-                let result = fields.into_iter().find_map(|name| answer.get(name));
-                (Verdict::Ok, result.cloned().unwrap_or_else(|| "OK".into()))
-            }
-            (None, _) => (Verdict::Unknown, reply::failure(NO_REPLY)),
-            (_, "not_found" | "condition_failed") => (Verdict::Ok, Value::Null),
-            (_, "outcome_unknown") => (Verdict::Unknown, error()),
-            (_, "not_a_number" | "bad_context" | "not_one_group") => (Verdict::Error, error()),
-            (_, _) => (Verdict::Refused, error()),
-        };
+        let Some(TypedClient { open: Some(open), .. }) = self.typed.get_mut(client) else { return };
+        let answer = parse(line);
+        // The reply to a question about the outcome.
+        if answer["ok"] == true && answer["outcome"].is_string() {
+            return;
+        }
+        let (verdict, shown) = result(&answer);
         // The replies to a scan are its pages, of which all must come.
         if open.command == "SCAN" || verdict <= open.verdict && open.verdict != Verdict::Ok {
-            (open.verdict, open.reply) = (verdict, reply::shown(&value));
+            (open.verdict, open.reply) = (verdict, shown);
             open.latency_us = now_us - open.sent_us;
         }
     }
 
+    /// The line of the step that a client has under way.
+    pub(crate) fn line(&self, client: usize) -> Option<usize> {
+        self.typed.get(client)?.open.as_ref()?.line
+    }
+
+    /// Says in words that a client got this reply, or none, in place of the expected one.
+    pub(crate) fn wrong_reply(
+        &self,
+        client: usize,
+        expected: &Answered,
+        reply: Option<&[u8]>,
+    ) -> String {
+        let answer = parse(reply);
+        if answer["code"] == "condition_failed" {
+            return self.mismatch(client, expected, "its condition was not met");
+        }
+        let (verdict, shown) = result(&answer);
+        self.mismatch(client, expected, &verdict.describe(&shown))
+    }
+
+    /// The same for anything else that `came`.
+    pub(crate) fn mismatch(&self, client: usize, expected: &Answered, came: &str) -> String {
+        match self.typed.get(client).and_then(|client| client.open.as_ref()) {
+            Some(open) => open.mismatch(&expected.to_string(), came),
+            None => format!("expected {expected}, but {came}"),
+        }
+    }
+
     pub(crate) fn end(&mut self, client: usize) {
-        self.exchanges.extend(self.typed.get_mut(client).and_then(|(_, open)| open.take()));
+        self.exchanges.extend(self.typed.get_mut(client).and_then(|client| client.open.take()));
     }
 
     /// Takes the results of the final reads of the keys that typed steps have named.
@@ -194,4 +254,27 @@ impl Journal {
         self.keys = self.values.len();
         self.keys_with_siblings = self.values.iter().filter(|it| it.values.len() > 1).count();
     }
+}
+
+fn parse(reply: Option<&[u8]>) -> Value {
+    reply.and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default()
+}
+
+/// The verdict and the text of a newline-JSON reply.
+fn result(answer: &Value) -> (Verdict, String) {
+    let code = answer["code"].as_str().unwrap_or_default();
+    let error = || reply::failure(&format!("{code}: {}", answer["error"].as_str().unwrap_or("")));
+    let (verdict, value) = match (answer["ok"].as_bool(), code) {
+        (Some(true), _) => {
+            let fields = ["value", "values", "previous", "count", "keys", "deleted", "changed"];
+            let result = fields.into_iter().find_map(|name| answer.get(name));
+            (Verdict::Ok, result.cloned().unwrap_or_else(|| "OK".into()))
+        }
+        (None, _) => (Verdict::Unknown, reply::failure(NO_REPLY)),
+        (_, "not_found" | "condition_failed") => (Verdict::Ok, Value::Null),
+        (_, "outcome_unknown") => (Verdict::Unknown, error()),
+        (_, "not_a_number" | "bad_context" | "not_one_group") => (Verdict::Error, error()),
+        (_, _) => (Verdict::Refused, error()),
+    };
+    (verdict, reply::explained(answer).unwrap_or_else(|| reply::shown(&value)))
 }

@@ -13,6 +13,7 @@ mod reply;
 mod run;
 pub mod summary;
 mod traffic;
+pub(crate) mod warnings;
 pub mod what_if;
 pub(crate) mod words;
 pub(crate) mod workload;
@@ -25,6 +26,7 @@ use crate::{OptionsExt, Outcome, ParseError, Place, Scenario, World};
 use journal::Journal;
 pub use journal::{Exchange, FinalValue, Verdict};
 pub use traffic::recording::Recording;
+pub use warnings::Warning;
 use workload::Workload;
 
 /// Everything that a scenario file can say.
@@ -37,7 +39,29 @@ pub struct Rehearsal {
     pub(crate) workload: Arc<Workload>,
     /// What in the file cannot be combined with Redis commands.
     pub(crate) obstacles: Vec<ParseError>,
+    pub(crate) lines: Lines,
+    /// Those that the text of the file gives cause for.
+    pub(crate) warnings: Vec<Warning>,
     uses_redis: bool,
+}
+
+/// The line in the file of each step and expectation of a scenario; empty if it has no file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lines {
+    /// The end of a fault with `for` has none.
+    pub(crate) steps: Vec<Option<usize>>,
+    pub(crate) expects: Vec<usize>,
+}
+
+impl Lines {
+    pub(crate) fn of_step(&self, index: usize) -> Option<usize> {
+        *self.steps.get(index)?
+    }
+}
+
+/// Puts a line of the file, if it is known, before a message.
+pub(crate) fn at_line(line: Option<usize>, text: &str) -> String {
+    line.map_or_else(|| text.to_owned(), |line| format!("line {line}: {text}"))
 }
 
 /// The table `[traffic]`. The caller reads the files that it names.
@@ -78,6 +102,8 @@ impl From<Scenario> for Rehearsal {
             cluster: Cluster::default(),
             workload: Arc::default(),
             obstacles: Vec::new(),
+            lines: Lines::default(),
+            warnings: Vec::new(),
             uses_redis: false,
         }
     }
@@ -96,7 +122,10 @@ impl Rehearsal {
             return Err(self.obstacles.clone());
         }
         self.uses_redis = true;
-        self.scenario.steps.retain(|step| matches!(step.action, crate::Action::Fault(_)));
+        let is_fault = |step: &crate::Step| matches!(step.action, crate::Action::Fault(_));
+        let mut steps = self.scenario.steps.iter();
+        self.lines.steps.retain(|_| steps.next().is_some_and(is_fault));
+        self.scenario.steps.retain(is_fault);
         let options = &mut self.scenario.options;
         let is_open = |name| self.cluster.given.iter().all(|given| given != name);
         if is_open("partitions") {
@@ -129,7 +158,11 @@ impl Rehearsal {
     fn world(&self, keeps_trace: bool) -> World {
         let mut world = World::new(self.scenario.clone(), keeps_trace);
         if !self.uses_redis {
-            world.env.trace.journal = Journal::of_typed_clients(&self.scenario.clients);
+            world.env.trace.journal = Journal::of_typed_clients(&self.scenario, &self.lines);
+        }
+        world.env.trace.journal.lines = self.lines.clone();
+        for Warning { line, text } in &self.warnings {
+            world.env.books.warn(*line, text.clone());
         }
         world
     }
@@ -142,6 +175,7 @@ impl Rehearsal {
                 crate::run::run_phases(&mut world);
                 world.env.trace.journal.note_typed_values(&world.truth.final_values);
             }
+            warnings::finish(&mut world);
             let mut outcome = crate::run::into_outcome(world);
             let exchanges = &outcome.trace.journal.exchanges;
             if self.uses_redis

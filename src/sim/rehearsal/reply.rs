@@ -93,3 +93,29 @@ pub(super) fn shown(reply: &Value) -> String {
     };
     words::printable(text.as_bytes(), TEXT_CHARS_MAX)
 }
+
+/// If this is the reply to an EXPLAIN in either protocol: its replicas, and which lack the key.
+pub(super) fn explained(reply: &Value) -> Option<String> {
+    let replicas = field(reply, "replicas")?.as_array()?.iter();
+    let replicas = replicas
+        .map(|replica| field(replica, "name")?.as_str().zip(field(replica, "state")?.as_str()));
+    let replicas: Vec<_> = replicas.collect::<Option<_>>()?;
+    let lists = [
+        ("replicas", None),
+        ("no answer from", Some("no_answer")),
+        ("absent on", Some("absent")),
+        ("unknown on", Some("unknown")),
+    ];
+    let lists = lists.into_iter().filter_map(|(label, wanted)| {
+        let listed =
+            replicas.iter().filter(|(_, state)| wanted.is_none_or(|wanted| wanted == *state));
+        let names: Vec<_> = listed.map(|(name, _)| *name).collect();
+        (!names.is_empty()).then(|| format!("{label} {}", names.join(", ")))
+    });
+    Some(lists.collect::<Vec<_>>().join("; "))
+}
+
+/// A field of a JSON object, or of a RESP map.
+fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    map.get(name).or_else(|| map.as_array()?.chunks(2).find(|pair| pair[0] == name)?.get(1))
+}

@@ -65,6 +65,8 @@ impl Rehearsal {
     pub fn keep_only_workload(&mut self) {
         self.scenario.steps.clear();
         self.scenario.expects.clear();
+        self.lines = super::Lines::default();
+        self.warnings.clear();
         self.scenario.options = self.scenario.options.clone().without_draws();
         let groups = self.nodes_by_site(&[]);
         let workload = Arc::make_mut(&mut self.workload);

@@ -513,7 +513,7 @@ impl Builder<'_> {
         let broken = outcome.violations.first();
         let verdict = match broken {
             None => String::from("Every invariant held."),
-            Some(violation) => self.names.rename(&violation.to_string()),
+            Some(violation) => self.names.rename(&super::headline(violation)),
         };
         let mut story = Story {
             format: FORMAT,

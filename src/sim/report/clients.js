@@ -152,4 +152,5 @@ function drawClients() {
   if (run.held && drawn.length) showRequest(drawn.find(severity) ?? drawn[0]);
 }
 
+for (const warning of run.warnings ?? []) element($("warnings"), "li", warning);
 if (seen) drawClients();

@@ -20,6 +20,8 @@ pub(crate) mod words;
 
 use std::collections::BTreeMap;
 
+use super::clients::SCENARIO;
+use super::oracle::Violation;
 use super::rehearsal::summary::Summary;
 use super::run::Outcome;
 use build::Kept;
@@ -43,6 +45,8 @@ struct Document<'a> {
     clients: Option<Summary<'a>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     diagrams: BTreeMap<usize, Story>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 impl<'a> Document<'a> {
@@ -52,8 +56,20 @@ impl<'a> Document<'a> {
             story: kept.whole(replay, ROWS_MAX),
             clients: Summary::of(outcome),
             diagrams: requests::diagrams(&kept, replay),
+            warnings: outcome.trace.account.shown_warnings(),
         }
     }
+}
+
+/// If a violation is a failed expectation of a file: its text, which names its line and its key.
+pub fn failed_expectation(violation: &Violation) -> Option<String> {
+    (violation.invariant == SCENARIO && violation.text.starts_with("line "))
+        .then(|| violation.text.clone())
+}
+
+/// A violation as people are told of it.
+pub fn headline(violation: &Violation) -> String {
+    failed_expectation(violation).unwrap_or_else(|| violation.to_string())
 }
 
 /// The report data of a run. `replay` is the command that reproduces it.

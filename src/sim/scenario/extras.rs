@@ -6,6 +6,7 @@
 use peerage_core::planted::{AnyBug, ExtraBug};
 
 use super::options::Options;
+use super::pin::Pin;
 use super::sites::{IndexSet, Sites};
 use crate::world::cpu::Costs;
 
@@ -74,6 +75,8 @@ pub struct Extras {
     /// each restart (V4) would take much of the time, so it does without them.
     pub(crate) is_rehearsal: bool,
     pub(crate) sites: Sites,
+    /// The key whose replicas the scenario has chosen.
+    pub(crate) pin: Option<Pin>,
     /// The clients whose operations use the levels `local` and `each`.
     pub(crate) local_clients: IndexSet,
     /// How many of the random clients, the first ones, do so too.

@@ -8,6 +8,7 @@ pub(super) mod extras;
 pub(super) mod file;
 mod levels;
 pub(super) mod options;
+mod pin;
 mod random;
 pub(super) mod sites;
 

@@ -95,7 +95,10 @@ impl DerefMut for Hosts {
 
 impl Hosts {
     pub(super) fn new(options: &Options) -> Self {
-        let all: Vec<_> = (0..options.nodes).map(|place| Host::new(place, options)).collect();
+        let mut all: Vec<_> = (0..options.nodes).map(|place| Host::new(place, options)).collect();
+        if let Some(pin) = options.pin() {
+            pin.assign_identities(&mut all[..options.founders()], options);
+        }
         Self { places: all.iter().map(|host| host.node).zip(0..).collect(), all }
     }
 

@@ -207,6 +207,11 @@ impl Network {
         self.cutting.clear();
     }
 
+    /// Whether [`Self::heal`] has nothing to do.
+    pub(crate) fn is_healed(&self) -> bool {
+        self.cut.is_empty() && self.clogs.is_empty() && self.cutting.is_empty()
+    }
+
     /// The directed links that are cut, in order.
     pub fn cuts(&self) -> impl Iterator<Item = (Place, Place)> + '_ {
         self.cut.iter().copied()

@@ -1,4 +1,12 @@
-//! Parses the `[[bucket]]` and `[[zone]]` tables of a scenario file.
+//! Parses the `pin`, `[[bucket]]` and `[[zone]]` tables of a scenario file.
+//!
+//! # Pinning a key
+//!
+//! With more nodes than copies, the seed decides which nodes hold a key.
+//! `pin = {key = "cart", replicas = [2, 3, 4]}` chooses the `replicas` of one `key` for every seed,
+//! until the ring changes. Within a site, they are in order of preference. Keys with its hash tag,
+//! such as `{cart}:total`, share them. `pin` cannot be combined with zones, a site's own `replicas`
+//! or a primary.
 //!
 //! # Buckets and zones
 //!
@@ -17,9 +25,10 @@ use peerage_core::hash::DEFAULT_BUCKET;
 use serde_json::json;
 
 use super::fields::{Fields, Parser, Value};
-use super::steps;
+use super::nodes::NodeNames;
 use crate::Options;
 use crate::rehearsal::Cluster;
+use crate::scenario::pin::Pin;
 
 /// Whether every cluster has this bucket.
 fn is_built_in(name: &str) -> bool {
@@ -82,6 +91,33 @@ impl Cluster {
         fields.end(parser);
     }
 
+    /// Reads `pin`, after the sites and zones.
+    pub(super) fn read_pin<'t>(
+        &self,
+        parser: &Parser<'t>,
+        value: &'t Value<'t>,
+        options: &Options,
+    ) -> Option<Pin> {
+        let at = value.span().start;
+        if value.get_ref().is_array() {
+            let text = "`pin` is one table with `key` and `replicas`; to put more keys on those \
+                        nodes, give them a hash tag, as in {cart}:total";
+            parser.error(at, text);
+            return None;
+        }
+        let mut fields = Fields::of(parser, "`pin`", value)?;
+        let names = NodeNames { count: options.nodes, sites: options.sites() };
+        let key = fields.need(parser, "key").and_then(|value| parser.name(value));
+        let places = fields.need(parser, "replicas").and_then(|value| names.list(parser, value));
+        fields.end(parser);
+        if !self.zones.is_empty() || !self.factors.is_empty() {
+            parser.error(at, "`pin` cannot be combined with zones or a site's own `replicas`");
+            return None;
+        }
+        let pin = parser.read(at, Pin::new(key?, &places?))?;
+        parser.read(at, pin.check(options).map(|()| pin))
+    }
+
     pub(super) fn read_zone<'t>(
         &mut self,
         parser: &Parser<'t>,
@@ -90,9 +126,8 @@ impl Cluster {
     ) {
         let Some(mut fields) = Fields::of(parser, "the zone", value) else { return };
         let name = fields.need(parser, "name").and_then(|it| parser.name(it));
-        let places = fields
-            .need(parser, "nodes")
-            .and_then(|it| steps::nodes(parser, it, options.nodes, options.sites()));
+        let names = NodeNames { count: options.nodes, sites: options.sites() };
+        let places = fields.need(parser, "nodes").and_then(|value| names.list(parser, value));
         if let Some((name, places)) = name.zip(places) {
             if let Some(place) =
                 self.zones.iter().flat_map(|it| &it.1).find(|it| places.contains(it))

@@ -121,10 +121,7 @@ impl Reader {
 
     /// A node, a site or a list of them; by default all nodes.
     pub(super) fn via<'t>(&self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Vec<Place> {
-        let named = value.and_then(|value| {
-            let read = if value.get_ref().is_array() { steps::nodes } else { steps::named_nodes };
-            read(parser, value, self.nodes, &self.sites)
-        });
+        let named = value.and_then(|value| self.names().list(parser, value));
         named.unwrap_or_else(|| (0..self.nodes).collect())
     }
 

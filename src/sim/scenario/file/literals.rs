@@ -3,9 +3,9 @@
 //!
 //! # Values
 //!
-//! Nodes are named `n1`, `n2` and so on. A time is a number with `us`, `ms`, `s`, `min` or `h`, up
-//! to 24 h: `"5s"`, `"1.5ms"`. A probability is from 0 to 1, with up to six decimals. Keys and
-//! values are text.
+//! Nodes are named `"n1"`, `"n2"` and so on, or just `1` and `2`. A time is a number with `us`,
+//! `ms`, `s`, `min` or `h`, up to 24 h: `"5s"`, `"1.5ms"`. A probability is from 0 to 1, with up to
+//! six decimals. Keys and values are text.
 
 /// The maximum duration in a file: one day.
 pub(super) const TIME_US_MAX: u64 = 24 * 3_600_000_000;

@@ -9,6 +9,8 @@ mod cluster;
 mod commands;
 mod fields;
 mod literals;
+pub(crate) mod nodes;
+mod prompt;
 mod settings;
 mod sites;
 mod size;

@@ -25,7 +25,8 @@ use peerage_core::limits::REPLICAS_MAX;
 
 use super::fields::{Fields, Parser, Value};
 use super::literals::{quoted, time_text};
-use super::{steps, write};
+use super::nodes::NodeNames;
+use super::write;
 use crate::Place;
 use crate::rehearsal::Cluster;
 use crate::scenario::sites::{NAME_BYTES_MAX, SITES_MAX, Sites};
@@ -46,7 +47,8 @@ pub(super) fn read<'t>(
         let Some(mut fields) = Fields::of(parser, "the site", value) else { continue };
         let name = fields.need(parser, "name").and_then(|value| name(parser, value, &sites));
         let places = fields.need(parser, "nodes");
-        let places = places.and_then(|it| steps::nodes(parser, it, nodes, &Sites::default()));
+        let names = NodeNames { count: nodes, sites: &Sites::default() };
+        let places = places.and_then(|value| names.list(parser, value));
         let places = places.unwrap_or_default();
         let latency_us = fields.take("latency").and_then(|it| parser.time(it, LATENCY_US_MAX));
         if let Some(place) = places.iter().find(|place| listed.contains(place)) {

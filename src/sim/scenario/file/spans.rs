@@ -26,8 +26,8 @@ pub(super) fn undoing(fault: &Fault) -> Vec<Fault> {
 }
 
 /// Sorts steps by time, and adds the ending of each that has an end. When a cut ends, the others
-/// stay.
-pub(super) fn with_endings(steps: &[(Step, Option<u64>)]) -> Vec<Step> {
+/// stay. Each given step is returned with its index.
+pub(super) fn with_endings(steps: &[(Step, Option<u64>)]) -> Vec<(Step, Option<usize>)> {
     let starts = steps.iter().enumerate().map(|(index, (step, _))| (step.at_us, true, index));
     let ends =
         steps.iter().enumerate().filter_map(|(index, (_, end))| Some(((*end)?, false, index)));
@@ -35,7 +35,9 @@ pub(super) fn with_endings(steps: &[(Step, Option<u64>)]) -> Vec<Step> {
     moments.order_by(Ord::cmp);
     let (mut all, mut cuts) = (Vec::new(), Vec::<usize>::new());
     for (at_us, begins, index) in moments {
-        let mut add = |action: &Action| all.push(Step { at_us, action: action.clone() });
+        let mut add = |action: &Action| {
+            all.push((Step { at_us, action: action.clone() }, begins.then_some(index)));
+        };
         let action = &steps[index].0.action;
         if begins {
             add(action);

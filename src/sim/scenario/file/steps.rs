@@ -20,7 +20,10 @@
 //! `one_way`, `clock` and `drift` take an optional `for`, after which they are undone.
 //!
 //! A fault is not injected if it would void the guarantees, if its node is down, or if nothing
-//! triggers it before the run ends. The verdict lists such steps.
+//! triggers it before the run ends. The run warns of such steps.
+//!
+//! `groups` is a list such as `[[1, 2], [3]]`, which isolates each unlisted node, or a text such as
+//! `"1,2 | 3"`, where the unlisted nodes form another group.
 //!
 //! # Requests
 //!
@@ -33,7 +36,7 @@
 //! | `bulk` | writes an atomic batch | `items`, `isolated`, `ttl` |
 //! | `scan` | scans all keys, each page through the next node | `limit`, by default 10 |
 //! | `count` | counts the keys | |
-//! | `explain` | runs EXPLAIN, and checks its report | `key` |
+//! | `explain` | shows the replicas of a key, and checks their report | `key` |
 //! | `set_if_absent` | writes a key if it is absent | `key`, `value`, `ttl` |
 //! | `set_if_match` | writes a key if it is as this client last read it | `key`, `value`, `ttl` |
 //! | `delete_if_match` | deletes a key on the same condition | `key` |
@@ -46,7 +49,7 @@
 //! `"nx"`, `"xx"`, `"gt"`, `"lt"` or `"xx lt"`. `items` is a list such as `[["KEY", "VALUE"]]`,
 //! where an item may add a size. With `isolated`, a batch that cannot be isolated is refused.
 //!
-//! These steps name their `client`. They may set `via` (the coordinator), `level` and `expect`. The
+//! These steps may set `client` (any name), `via` (the coordinator), `level` and `expect`. The
 //! expected reply is `"ok"`, `"refused"` (and never applied), `"unknown"`, or for a read a list of
 //! values, which is empty for an absent key. A client that is still waiting for a reply sends its
 //! next request once it has one. Each write of a key must have a distinct value, which is how the
@@ -85,14 +88,18 @@ use toml::de::{DeTable, DeValue};
 
 use super::fields::{Fields, Parser, Value};
 use super::literals::TIME_US_MAX;
+use super::nodes::{NodeNames, listed};
+use super::prompt::{RESUME, SYNONYMS};
 use super::{ParseError, check, commands, literals, settings, sites, spans};
 use crate::rehearsal::workload::Workload;
-use crate::rehearsal::{Cluster, Rehearsal, Traffic};
+use crate::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
 use crate::scenario::sites::{Sites, level_for};
 use crate::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
 };
-use crate::{CATALOGUE, Conditional, Fault, Kind, Options, OptionsExt, Part, Place, Shape, Verb};
+use crate::{
+    Area, CATALOGUE, Conditional, Fault, Kind, Options, OptionsExt, Part, Place, Shape, Verb,
+};
 
 /// The kinds of client request.
 const QUESTIONS: [&str; 8] = ["get", "set", "delete", "expire", "bulk", "scan", "count", "explain"];
@@ -112,7 +119,13 @@ pub(super) fn words() -> Vec<&'static str> {
         .map(|kind| kind.name)
         .chain(QUESTIONS)
         .chain(Verb::ALL.map(|(word, _)| word))
+        .chain(SYNONYMS.map(|(word, _)| word))
+        .chain([RESUME])
         .collect()
+}
+
+pub(super) fn is_request(word: &str) -> bool {
+    QUESTIONS.contains(&word) || verb(word).is_some()
 }
 
 /// The context in which steps are parsed.
@@ -128,6 +141,9 @@ pub(super) struct Reader {
     pub(super) levels: BTreeMap<usize, Consistency>,
     /// The same for the end of each fault with `for`.
     ends: BTreeMap<usize, u64>,
+    /// The offset of each `resume`, by its node and time.
+    pub(super) resumes: BTreeMap<(Place, u64), usize>,
+    warnings: Vec<Warning>,
     pub(super) clients: Vec<String>,
     /// Whether the file lists its clients, so that no step may name another.
     listed: bool,
@@ -159,8 +175,9 @@ pub(super) fn rehearsal<'t>(
     }
     let traffic = top.take("traffic").and_then(|it| reader.traffic(parser, it));
     reader.list_clients(parser, top.take("clients"));
-    let steps: Vec<(usize, Step)> =
-        tables(parser, top.take("step")).filter_map(|value| reader.step(parser, value)).collect();
+    let mut steps: Vec<(usize, Step)> =
+        tables(parser, top.take("step")).flat_map(|value| reader.steps(parser, value)).collect();
+    reader.end_pauses(parser, &mut steps);
     let expects: Vec<(usize, Expectation)> =
         tables(parser, top.take("expect")).filter_map(|value| expectation(parser, value)).collect();
     top.end(parser);
@@ -172,13 +189,22 @@ pub(super) fn rehearsal<'t>(
         let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
         check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
     }
-    let steps: Vec<_> =
-        steps.into_iter().map(|(at, it)| (it, reader.ends.get(&at).copied())).collect();
-    let (name, steps) = (String::from(name), spans::with_endings(&steps));
-    let expects = expects.into_iter().map(|(_, expectation)| expectation).collect();
+    let (lines, steps): (Vec<_>, Vec<_>) = steps
+        .into_iter()
+        .map(|(at, step)| (parser.line(at), (step, reader.ends.get(&at).copied())))
+        .unzip();
+    let (steps, step_lines) = spans::with_endings(&steps)
+        .into_iter()
+        .map(|(step, index)| (step, index.map(|index| lines[index])))
+        .unzip();
+    let (expects, expect_lines) =
+        expects.into_iter().map(|(at, expectation)| (expectation, parser.line(at))).unzip();
+    let name = String::from(name);
     let mut rehearsal =
         Rehearsal::from(Scenario { name, options, clients: reader.clients, steps, expects });
     (rehearsal.cluster, rehearsal.workload) = (reader.cluster, reader.workload.into());
+    rehearsal.lines = Lines { steps: step_lines, expects: expect_lines };
+    rehearsal.warnings = reader.warnings;
     rehearsal.traffic = traffic.unwrap_or_default();
     let cause = first_need.map(|line| format!(", which line {line} needs")).unwrap_or_default();
     rehearsal.obstacles.extend(reader.obstacles.into_iter().map(|(at, what)| ParseError {
@@ -291,6 +317,8 @@ impl Reader {
         let (zones, buckets) = (top.take("zone"), top.take("bucket"));
         tables(parser, zones).for_each(|it| reader.cluster.read_zone(parser, it, options));
         tables(parser, buckets).for_each(|it| reader.cluster.read_bucket(parser, it));
+        options.log.extras.pin =
+            top.take("pin").and_then(|value| reader.cluster.read_pin(parser, value, options));
         reader.needs_redis.extend(zones.iter().chain(&buckets).map(|it| it.span().start));
         let given = top.table.get("cluster").and_then(|it| it.get_ref().as_table());
         reader
@@ -328,9 +356,12 @@ impl Reader {
         }
     }
 
-    /// One `[[step]]`, with its byte offset.
-    fn step<'t>(&mut self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<(usize, Step)> {
-        let mut fields = Fields::of(parser, "the step", value)?;
+    /// One step, with its byte offset.
+    pub(super) fn step<'t>(
+        &mut self,
+        parser: &Parser<'t>,
+        mut fields: Fields<'t>,
+    ) -> Option<(usize, Step)> {
         let kind = fields.table.get("do").and_then(|it| it.get_ref().as_str());
         if kind == Some(commands::REDIS) || fields.table.contains_key("command") {
             self.command_step(parser, fields);
@@ -341,9 +372,16 @@ impl Reader {
             fields.need(parser, "do").and_then(|value| parser.word(value, "step", &words()))?;
         fields.what = format!("`{word}`");
         let action = match word {
-            word if QUESTIONS.contains(&word) || verb(word).is_some() => {
-                self.operation(parser, word, &mut fields).map(Action::Ask)
+            RESUME => {
+                let place = self.node(parser, fields.need(parser, "node"));
+                self.resumes.extend(place.zip(at_us).map(|resume| (resume, fields.at)));
+                fields.end(parser);
+                return None;
             }
+            "pause" if !fields.table.contains_key("for") => {
+                self.open_pause(parser, &mut fields).map(Action::Fault)
+            }
+            word if is_request(word) => self.operation(parser, word, &mut fields).map(Action::Ask),
             _ => self.fault(parser, word, &mut fields).map(Action::Fault),
         };
         let (at, start_us) = (fields.at, at_us.unwrap_or(0));
@@ -424,7 +462,40 @@ impl Reader {
             let at = fields.take(name).map_or(fields.at, |value| value.span().start);
             parser.error(at, "the two nodes must be different");
         }
-        Fault::of_parts(word, &parts)
+        let fault = Fault::of_parts(word, &parts)?;
+        let doubt = self.doubt(kind, &fault, fields);
+        self.warnings
+            .extend(doubt.map(|text| Warning { line: Some(parser.line(fields.at)), text }));
+        Some(fault)
+    }
+
+    /// Why a valid fault probably does not do what its author means.
+    fn doubt(&self, kind: &Kind, fault: &Fault, fields: &Fields<'_>) -> Option<String> {
+        if let Fault::Partition(groups) = fault {
+            if groups.iter().any(|group| group.len() == self.nodes) {
+                return Some("`partition` cuts no link, because one group has every node".into());
+            }
+            let unlisted = self.names().unlisted(groups);
+            return (unlisted.len() > 1).then(|| {
+                format!(
+                    "{} are in no group, so each of them is alone; list them to keep them together",
+                    listed(&unlisted)
+                )
+            });
+        }
+        // An operator asks one node of a site on purpose.
+        let named = kind
+            .fields
+            .iter()
+            .filter(|(_, shape)| *shape == Shape::Node && kind.area != Area::Operator);
+        named.filter_map(|(field, _)| fields.table.get(*field)?.get_ref().as_str()).find_map(
+            |name| {
+                let places = self.sites.places(self.sites.named(name)?);
+                let (word, first) = (kind.name, listed(&places[..1]));
+                (places.len() > 1)
+                    .then(|| format!("`{word}` affects only {first}, the first node of {name}"))
+            },
+        )
     }
 
     fn part<'t>(
@@ -435,8 +506,8 @@ impl Reader {
     ) -> Option<Part> {
         match shape {
             Shape::Node => self.node(parser, Some(value)).map(Part::Node),
-            Shape::Nodes => self.nodes(parser, value).map(Part::Nodes),
-            Shape::Groups => self.groups(parser, value).map(Part::Groups),
+            Shape::Nodes => self.names().list(parser, value).map(Part::Nodes),
+            Shape::Groups => self.names().groups(parser, value).map(Part::Groups),
             Shape::Time => parser.time(value, TIME_US_MAX).map(Part::Time),
             Shape::Jump => {
                 let text = parser.text(value)?;
@@ -537,72 +608,17 @@ impl Reader {
     }
 
     /// The index of a node such as `n1`. A site stands for its first node.
-    fn node<'t>(&self, parser: &Parser<'t>, value: Option<&'t Value<'t>>) -> Option<Place> {
-        named_nodes(parser, value?, self.nodes, &self.sites)?.first().copied()
+    pub(super) fn node<'t>(
+        &self,
+        parser: &Parser<'t>,
+        value: Option<&'t Value<'t>>,
+    ) -> Option<Place> {
+        self.names().one(parser, value?)?.first().copied()
     }
 
-    fn nodes<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Place>> {
-        nodes(parser, value, self.nodes, &self.sites)
+    pub(super) fn names(&self) -> NodeNames<'_> {
+        NodeNames { count: self.nodes, sites: &self.sites }
     }
-
-    /// The groups of a network partition; a node in several groups is a bridge.
-    fn groups<'t>(&self, parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Vec<Vec<Place>>> {
-        let list = parser.list(value)?;
-        if list.is_empty() {
-            parser.error(value.span().start, "expected at least one group");
-        }
-        Some(list.iter().filter_map(|group| self.nodes(parser, group)).collect())
-    }
-}
-
-/// A list of distinct nodes, out of `count`.
-pub(super) fn nodes<'t>(
-    parser: &Parser<'t>,
-    value: &'t Value<'t>,
-    count: usize,
-    sites: &Sites,
-) -> Option<Vec<Place>> {
-    let list = parser.list(value)?;
-    if list.is_empty() {
-        parser.error(value.span().start, "expected at least one node");
-    }
-    let mut places = Vec::new();
-    for item in list {
-        for place in named_nodes(parser, item, count, sites).unwrap_or_default() {
-            if places.contains(&place) {
-                parser.error(item.span().start, format!("n{} is listed twice", place + 1));
-            }
-            places.push(place);
-        }
-    }
-    Some(places)
-}
-
-/// The node with this name, or the nodes of the site with this name.
-pub(super) fn named_nodes<'t>(
-    parser: &Parser<'t>,
-    value: &'t Value<'t>,
-    count: usize,
-    sites: &Sites,
-) -> Option<Vec<Place>> {
-    let name = parser.text(value)?;
-    if let Some(site) = sites.named(name) {
-        return Some(sites.places(site));
-    }
-    let place = (0..count).find(|place| name == format!("n{}", place + 1));
-    if place.is_none() {
-        let mut all = if count == 1 {
-            String::from("the only node is n1")
-        } else {
-            format!("the nodes are n1 to n{count}")
-        };
-        if !sites.is_empty() {
-            let names: Vec<&str> = (0..sites.len()).map(|site| sites.name(site)).collect();
-            all = format!("{all}, and the sites are {}", names.join(", "));
-        }
-        parser.error(value.span().start, format!("there is no node {name:?}; {all}"));
-    }
-    place.map(|place| vec![place])
 }
 
 fn verb(word: &str) -> Option<Verb> {

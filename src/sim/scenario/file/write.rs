@@ -29,6 +29,11 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
         let clients = list(scenario.clients.iter().map(|name| quoted(name)));
         writeln!(text, "clients = {clients}").expect("writing to a String cannot fail");
     }
+    if let Some(pin) = scenario.options.pin() {
+        let (key, replicas) = (bytes(&pin.key().bytes), nodes(&pin.replicas()));
+        writeln!(text, "pin = {{key = {key}, replicas = {replicas}}}")
+            .expect("writing to a String cannot fail");
+    }
     for section in settings::SECTIONS {
         if let Some(lines) = settings.get(section) {
             write!(text, "\n[{section}]\n{}\n", lines.join("\n"))
