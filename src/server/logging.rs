@@ -4,6 +4,7 @@
 //! and counted if the queue is full, because nobody reads the stream, or if the write fails,
 //! because the stream is closed or its disk is full.
 
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -12,6 +13,10 @@ use std::time::Duration;
 
 use peerage_core::limits::OUTPUT_LINES_MAX;
 use serde::{Deserialize, Serialize};
+use tracing::field::{Field, Visit as _};
+use tracing_subscriber::field::{RecordFields, VisitOutput as _};
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
@@ -57,6 +62,10 @@ struct Counts {
     drained: Condvar,
 }
 
+/// Puts a semicolon between a sentence and its fields, which would otherwise seem to continue it.
+/// A tag of one word, such as `audit`, gets none.
+struct TextFields;
+
 /// Sends log lines and panic messages to stderr, at `level` unless `PEERAGE_LOG` says otherwise.
 /// Only the first call has an effect.
 pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
@@ -73,7 +82,9 @@ pub fn install(level: &str, format: LogFormat) -> io::Result<()> {
         .with_writer(move || stderr.clone());
     // An application that embeds the command line may have its own subscriber.
     let _ = match format {
-        LogFormat::Text => logs.with(lines.with_ansi(io::stderr().is_terminal())).try_init(),
+        LogFormat::Text => {
+            logs.with(lines.fmt_fields(TextFields).with_ansi(io::stderr().is_terminal())).try_init()
+        }
         LogFormat::Json => logs.with(lines.json().flatten_event(true)).try_init(),
     };
     std::panic::set_hook(Box::new(|panic| {
@@ -150,6 +161,21 @@ pub fn flush() {
 /// The lines that this process has dropped since it started.
 pub(crate) fn dropped_lines() -> u64 {
     OUTPUT.get().map_or(0, |output| output.stdout.dropped() + output.stderr.dropped())
+}
+
+impl<'writer> FormatFields<'writer> for TextFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut count = 0;
+        fields.record(&mut |_: &Field, _: &dyn fmt::Debug| count += 1);
+        let mut visitor = DefaultVisitor::new(writer, true);
+        fields.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            let text = format!("{value:?}");
+            let is_sentence = field.name() == "message" && text.contains(' ');
+            let end = if is_sentence && count > 1 { ";" } else { "" };
+            visitor.record_debug(field, &format_args!("{text}{end}"));
+        });
+        visitor.finish()
+    }
 }
 
 impl Stream {

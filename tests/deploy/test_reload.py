@@ -125,7 +125,7 @@ class Rotation(Case):
             for private in (old, new, new_token, new_line.splitlines()[-1]):
                 self.assertNotIn(private[:16], shown + node.log())
         forgotten.wait_log("peer link is down")
-        nodes[0].wait_log("peer link is down node=n1 peer=forgotten")
+        nodes[0].wait_log("peer link is down; node=n1 peer=forgotten")
 
     def test_one_common_secret_is_enough_and_a_bad_file_changes_nothing(self):
         first, second, common = (cli("secret") for _ in range(3))
