@@ -2,7 +2,9 @@
 //! words.
 
 use std::fmt::Debug;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
@@ -10,6 +12,9 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, Error, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Largest PEM file. The bundle of all public CAs has about 200 KiB.
+const PEM_MIB_MAX: u64 = 16;
 
 /// A byte stream, encrypted or not.
 pub trait Io: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync {}
@@ -20,6 +25,16 @@ impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync> Io for T {}
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, as docs/tls.md says")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Reads a PEM file, without any byte order mark.
+pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    let (mut pem, bytes_max) = (Vec::new(), PEM_MIB_MAX << 20);
+    if File::open(path)?.take(bytes_max + 1).read_to_end(&mut pem)? as u64 > bytes_max {
+        let why = format!("it is larger than {PEM_MIB_MAX} MiB; is it the right file?");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(pem.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&pem).to_vec())
 }
 
 /// The certificates in a PEM text, of which there must be at least one.

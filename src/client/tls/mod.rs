@@ -32,7 +32,7 @@ pub struct Tls {
 impl Tls {
     /// Trusts the CA certificates in a PEM file, and no others.
     pub fn from_ca_file(path: impl AsRef<Path>) -> io::Result<Self> {
-        Self::from_ca_pem(&std::fs::read(path)?)
+        Self::from_ca_pem(&common::read_pem(path.as_ref())?)
     }
 
     /// Trusts the CA certificates in a PEM text, and no others.

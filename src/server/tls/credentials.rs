@@ -62,7 +62,7 @@ struct IssuedByCa {
 
 impl Files {
     pub(super) fn read(&self) -> Result<Contents, String> {
-        let read = |path: &Path| std::fs::read(path).map_err(|it| unusable(path, &it.to_string()));
+        let read = |path: &Path| tls::read_pem(path).map_err(|it| unusable(path, &it.to_string()));
         Ok(Contents { ca: read(&self.ca)?, cert: read(&self.cert)?, key: read(&self.key)? })
     }
 

@@ -1,6 +1,5 @@
 //! TLS towards a Redis server: the CAs to trust, and the certificate to present.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -64,6 +63,6 @@ impl TlsFlags {
 }
 
 fn read<T>(file: &Path, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, Failure> {
-    let parsed = fs::read(file).map_err(|error| error.to_string()).and_then(|pem| parse(&pem));
+    let parsed = tls::read_pem(file).map_err(|error| error.to_string()).and_then(|pem| parse(&pem));
     parsed.map_err(|why| Failure::Usage(format!("cannot use {}: {why}", file.display())))
 }
