@@ -106,9 +106,13 @@ pub(crate) struct Client {
     has_warned: bool,
 }
 
-/// Parses HOST:PORT, or HOST with the default port.
+/// Parses HOST:PORT, HOST with the default port, or PORT on this host.
 pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
     let port = Config::default().port;
+    // The resolver would read such a number as an address in 0.0.0.0/8, where no host is.
+    if let Ok(number @ 1..0x0100_0000) = text.parse::<u32>() {
+        return parse_addr(&format!("127.0.0.1:{number}"));
+    }
     match text.rsplit_once(':') {
         None if !text.is_empty() => Ok(format!("{text}:{port}")),
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
@@ -133,7 +137,7 @@ impl ClientFlags {
             client.library = client.library.with_bucket(bucket);
         }
         if let Some(file) = &self.session_file {
-            let session = match text_file::read(file) {
+            let session = match text_file::read(file, text_file::STATE_BYTES_MAX) {
                 Ok(session) => session,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
                 Err(error) => return Err(Failure::Usage(format!("{}: {error}", file.display()))),
@@ -251,9 +255,14 @@ impl Client {
             Some(ms) => client.with_timeout(Duration::from_millis(u64::from(ms))),
             None => client,
         };
+        Self::wrap(client)
+    }
+
+    /// Makes a client of the library a blocking one.
+    pub(crate) fn wrap(library: client::Client) -> Result<Self, Failure> {
         Ok(Self {
             runtime: serve::runtime()?,
-            library: client,
+            library,
             session_file: None,
             needs_majority: false,
             has_warned: false,

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 use clap_complete::Shell;
 
-use super::Cli;
 use super::failure::Failure;
+use super::parser;
 
 /// Arguments of `completions`.
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ impl Completions {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         // Generate into memory first: the generator panics if its output is closed.
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::command(), "peerage", &mut script);
+        clap_complete::generate(self.shell, &mut parser::definition(), "peerage", &mut script);
         io::stdout().lock().write_all(&script).map_err(Failure::output)
     }
 }
@@ -42,9 +42,9 @@ mod tests {
     fn every_shell_completes_every_command_and_flag() {
         for shell in Shell::value_variants() {
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut Cli::command(), "peerage", &mut script);
+            clap_complete::generate(*shell, &mut parser::definition(), "peerage", &mut script);
             let script = String::from_utf8(script).unwrap();
-            for command in Cli::command().get_subcommands() {
+            for command in parser::definition().get_subcommands() {
                 assert!(script.contains(command.get_name()), "{shell}: {}", command.get_name());
             }
             assert!(script.contains("data-dir"), "{shell}");

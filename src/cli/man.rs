@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 
-use super::Cli;
 use super::failure::Failure;
+use super::parser;
 use super::settings::home;
 
 /// Arguments of `man`.
@@ -23,7 +23,7 @@ pub(crate) struct Man {
 
 impl Man {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let command = Cli::command();
+        let command = parser::definition();
         let Some(dir) = &self.dir else {
             let mut out = io::stdout().lock();
             let page = clap_mangen::Man::new(command.disable_help_subcommand(true));

@@ -13,6 +13,9 @@
 //! request id (`--request-id`, or a generated one). `import` sends no ids. All follow a redirect to
 //! the primary.
 //!
+//! An address may leave out its port, 6379, or be only a port on 127.0.0.1. `--host` and `--port`
+//! name one node in place of `--addr`.
+//!
 //! # Exit codes
 //!
 //! | code | meaning |
@@ -38,10 +41,12 @@ mod failure;
 mod import;
 mod man;
 mod output;
+mod parser;
 mod scratch;
 mod search;
 mod serve;
 mod settings;
+mod short_help;
 mod sim;
 mod unsupported;
 
@@ -95,8 +100,10 @@ enum Command {
     /// Read a key
     Get(data::keys::Get),
     /// Write a key
+    #[command(visible_alias = "put")]
     Set(data::keys::Set),
     /// Delete keys
+    #[command(visible_alias = "delete")]
     Del(data::keys::Del),
     /// Add to a counter atomically
     Incr(data::conditional::Incr),
@@ -122,7 +129,7 @@ enum Command {
     Status(admin::status::Status),
     /// Show the hottest keys, the busiest clients and the largest keys of the cluster
     Top(admin::top::Top),
-    /// Show the ring: partitions and their replica sets
+    /// Show how the partitions of the ring are spread over the nodes
     Ring(admin::status::Ring),
     /// Add, remove and upgrade nodes, change the replication factor, and wait for changes
     Cluster(admin::cluster::ClusterCommand),
@@ -164,12 +171,11 @@ enum Command {
 
 /// Runs the command line of this process and returns its exit code.
 pub fn main() -> ExitCode {
-    let mut args: Vec<OsString> = std::env::args_os().collect();
-    search::protect_conditions(&mut args);
+    let args: Vec<OsString> = std::env::args_os().collect();
     if let Some(refusal) = unsupported::refusal(&args) {
         return refusal.report();
     }
-    let cli = match Cli::try_parse_from(args) {
+    let cli = match parser::parse(args) {
         Ok(cli) => cli,
         Err(error) => {
             // Clap reports help and version as errors too, with exit code 0. If printing fails,
@@ -273,7 +279,8 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        Cli::command().debug_assert();
+        parser::definition().debug_assert();
+        short_help::shorten(parser::definition()).debug_assert();
     }
 
     #[test]

@@ -10,7 +10,9 @@ mod changes;
 mod clocks;
 #[path = "../common/mod.rs"]
 mod common;
+mod dev;
 mod eviction;
+mod habits;
 mod hosts;
 mod import;
 mod large_collections;

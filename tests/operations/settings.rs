@@ -60,7 +60,7 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     let first = create("first");
     save_on_windows(&tokens, &fs::read_to_string(&tokens).unwrap()).unwrap();
     save_on_windows(&secret, &expect_exit(0, &cli(&["secret"]))).unwrap();
-    save_on_windows(&token_file, &first).unwrap();
+    save_on_windows(&token_file, &format!("# for tests\r\n{first}")).unwrap();
     let mut node = Node::new("n1");
     node.options(&["--tokens-file", &tokens, "--cluster-secret-file", &secret]);
     node.start();
@@ -78,7 +78,7 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     let (mut old, get) = (log_in(&first), json!({"cmd": "GET", "key": "k"}));
 
     let second = create("second");
-    reload("tokens reloaded: 2");
+    reload("tokens reloaded: 2; node=n1");
     let mut new = log_in(&second);
     let both = fs::read_to_string(&tokens).unwrap();
     fs::write(&tokens, "nonsense").unwrap();
@@ -90,6 +90,68 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     assert!(old.try_call(&get).is_none_or(|reply| reply["ok"] == false));
     assert_eq!(new.call(&get)["value"], "v");
     has(&expect_exit(1, &set()), "the token is not valid");
+    fs::write(&token_file, format!("{first}\n{second}\n")).unwrap();
+    has(&expect_exit(2, &set()), "has 2 tokens");
+}
+
+#[test]
+fn oversized_and_endless_files_are_refused() {
+    let folder = folder();
+    let huge = folder.path().join("huge");
+    fs::File::create(&huge).unwrap().set_len(300 << 20).unwrap();
+    for line in [
+        "config check --config",
+        "config check --tokens-file",
+        "config check --cluster-secret-file",
+        "dev --port 0 --config",
+        "get k --addr 127.0.0.1:0 --token-file",
+        "get k --addr 127.0.0.1:0 --session-file",
+        "get k --addr 127.0.0.1:0 --tls-ca-file",
+    ] {
+        for file in [huge.to_str().unwrap(), "/dev/zero"] {
+            let arguments: Vec<_> = line.split(' ').chain([file]).collect();
+            has(&expect_exit(2, &cli(&arguments)), "it is larger than");
+        }
+    }
+}
+
+#[test]
+fn appended_lines_count_whatever_the_file_was_saved_as() {
+    let folder = folder();
+    let file = folder.path().join("file");
+    let check = |code, flag, bytes: &[u8]| {
+        fs::write(&file, bytes).unwrap();
+        expect_exit(code, &cli(&["config", "check", flag, file.to_str().unwrap()]))
+    };
+    let little = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let big = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect::<Vec<_>>();
+    let forms = |old: &str, new: &str| {
+        [
+            [little(&format!("\u{feff}{old}\r\n")), format!("{new}\n").into()].concat(),
+            [big(&format!("\u{feff}{old}")), format!("{new}\n").into()].concat(),
+            [format!("{old}\n").into(), little(&format!("{new}\r\n"))].concat(),
+            format!("# May\r{old} # in use\r{new}\n").into(),
+        ]
+    };
+    for bytes in forms("zone = '\u{4e0a}'", "log_level = 'INFO'") {
+        let shown = check(0, "--config", &bytes);
+        has(&shown, "zone = \"\u{4e0a}\"");
+        has(&shown, "log_level = \"info\"");
+    }
+    has(&check(2, "--config", b"port = 1\nport = 2\n"), "keep only one");
+    let [old, new, third] = ["a", "b", "c"].map(|digit| digit.repeat(64));
+    for bytes in forms(&format!("{old} read #1"), &format!("{new} write app")) {
+        fs::write(&file, bytes).unwrap();
+        let listed = cli(&["token", "list", "--tokens-file", file.to_str().unwrap()]);
+        assert_eq!(expect_exit(0, &listed), "read #1\nwrite app\n");
+    }
+    let secrets = "--cluster-secret-file";
+    check(0, secrets, format!("# {third}\n{old}{new}\n").as_bytes());
+    has(&check(2, secrets, format!("{old} # May{new}\n").as_bytes()), "a line of its own");
+    // The refusal of a third secret shows that each one was read.
+    for bytes in forms(&old, &format!("{new}{third}")) {
+        has(&check(2, secrets, &bytes), "contains 3 cluster secrets");
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ pub(super) mod cluster;
 mod conversion;
 mod ledgers;
 pub(super) mod policy;
+mod ring_shares;
 pub(super) mod secret;
 pub(super) mod status;
 pub(super) mod token;

@@ -72,8 +72,13 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Vec<Secret>, Fai
         (Some(text), None) => (text, String::from(VARIABLE)),
         (None, Some(path)) => (read_private(path)?, path.display().to_string()),
     };
-    let secrets: Option<Vec<Secret>> = text.split_whitespace().map(Secret::parse).collect();
-    let mut secrets = secrets.unwrap_or_default();
+    if let Some(index) = text.lines().position(has_secret_joined_to_comment) {
+        return Err(Failure::Usage(format!(
+            "{place}: the comment in line {} runs into a secret; give that a line of its own",
+            index + 1
+        )));
+    }
+    let mut secrets = parse(&text).unwrap_or_default();
     secrets.dedup();
     match secrets.len() {
         0 => Err(Failure::Usage(format!(
@@ -86,6 +91,24 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Vec<Secret>, Fai
             "{place} contains {count} cluster secrets; keep only the one in use and the new one"
         ))),
     }
+}
+
+/// The secrets outside comments. Two touch if the file had no final newline before `>>`.
+fn parse(text: &str) -> Option<Vec<Secret>> {
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    let words = lines.flat_map(str::split_whitespace).flat_map(|word| word.split('\u{feff}'));
+    let secrets = words.flat_map(|word| word.as_bytes().chunks(2 * SECRET_BYTES));
+    secrets.map(|digits| Secret::parse(str::from_utf8(digits).ok()?)).collect()
+}
+
+/// Whether `>>` has added a secret to a comment, unlike a secret that was commented out.
+fn has_secret_joined_to_comment(line: &str) -> bool {
+    let word =
+        line.rsplit_once('#').and_then(|(_, comment)| comment.split_whitespace().next_back());
+    word.is_some_and(|word| {
+        word.len() > 2 * SECRET_BYTES
+            && word.bytes().rev().take(2 * SECRET_BYTES).all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Writes a line to standard output.
@@ -117,19 +140,14 @@ fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
 pub(in crate::cli) fn read_private(path: &Path) -> Result<String, Failure> {
     let cannot =
         |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
-    let about = std::fs::metadata(path).map_err(cannot)?;
-    if about.len() > FILE_BYTES_MAX {
-        let bytes = about.len();
-        let text = format!("{} is too large to be a secret ({bytes} bytes)", path.display());
-        return Err(Failure::Usage(text));
-    }
-    if about.permissions().mode() & 0o007 != 0 {
+    let text = text_file::read(path, FILE_BYTES_MAX).map_err(cannot)?;
+    if std::fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o007 != 0 {
         let path = path.display();
         logging::warning(&format!(
             "{path} is readable by all users; fix this with `chmod o= FILE`"
         ));
     }
-    text_file::read(path).map_err(cannot)
+    Ok(text)
 }
 
 #[cfg(test)]
@@ -149,7 +167,7 @@ mod tests {
         let [a, b] = ["a", "b"].map(|digit| digit.repeat(64));
         let count = |text: String| choose(Some(text), None).ok().map(|it| it.len());
         assert_eq!([format!("{a}\r\n\n{b}"), format!("{a} {a}")].map(count), [Some(2), Some(1)]);
-        let wrong = [format!("{text}{a}\n{b}"), format!("{a}{b}"), format!("{a}\n0"), "\n".into()];
+        let wrong = [format!("{text}{a}\n{b}"), format!("{a}0"), format!("{a}\n0"), "\n".into()];
         assert_eq!(wrong.map(count), [None; 4]);
         assert!(choose(None, None).unwrap().is_empty());
         let both = choose(Some(text.clone()), Some(&path)).unwrap_err();

@@ -9,6 +9,7 @@ use peerage_core::api::Mode;
 use serde_json::value::RawValue;
 
 use super::cluster::progress::RingState;
+use super::ring_shares::Shares;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::data::argument;
 use crate::cli::failure::Failure;
@@ -63,12 +64,16 @@ pub(crate) struct Status {
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage ring                 each range of the ring with its replicas, in preference order
-  peerage ring -o json         the same, with the number of partitions on each node
+  peerage ring                 each node's share of the partitions
+  peerage ring --ranges        each range of the ring with its replicas, in preference order
+  peerage ring -o json         both
 
 A range (arc) is a run of adjacent partitions with the same replica set. Slots are Redis Cluster
 hash slots.")]
 pub(crate) struct Ring {
+    /// List every range in the table, as the other formats always do
+    #[arg(long)]
+    ranges: bool,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -299,6 +304,11 @@ impl Ring {
         let mut out = io::stdout().lock();
         if format == Format::Json {
             return write_reply(&answer, &mut out);
+        }
+        if let Some(shares) =
+            Shares::of(&answer).filter(|_| format == Format::Table && !self.ranges)
+        {
+            return shares.show(&mut out).map_err(Failure::output);
         }
         let mut printer = Printer::new(format, &["partitions", "slots", "owners"], out);
         for arc in objects(answer.list("arcs"))? {

@@ -17,8 +17,6 @@ use crate::cli::settings::{home, text_file};
 
 /// Environment variable that holds the token for the data commands.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_TOKEN";
-/// Maximum size of a tokens file; a thousand tokens take a tenth of it.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Arguments of `token`.
 #[derive(Args, Debug)]
@@ -157,10 +155,29 @@ pub(in crate::cli) fn load(config: &Config) -> Result<Option<Tokens>, Failure> {
 /// The token that the data commands present: from `file`, or else from the environment.
 pub(in crate::cli) fn to_show(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let text = match file {
-        Some(path) => Some(super::secret::read_private(path)?),
+        Some(path) => Some(read_token(path)?),
         None => std::env::var(VARIABLE).ok(),
     };
     Ok(text.map(|text| text.trim().to_owned()).filter(|token| !token.is_empty()))
+}
+
+/// The one token in a client's file. A single line is never a comment.
+fn read_token(path: &Path) -> Result<String, Failure> {
+    let text = super::secret::read_private(path)?;
+    let mut lines: Vec<&str> =
+        text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    if lines.len() > 1 {
+        lines.retain(|line| !line.starts_with('#'));
+    }
+    if lines.len() > 1 {
+        let (path, count) = (path.display(), lines.len());
+        return Err(Failure::Usage(format!("{path} has {count} tokens; keep only the one to use")));
+    }
+    Ok(lines.concat())
+}
+
+pub(in crate::cli) fn generate() -> Result<String, Failure> {
+    Ok(URL_SAFE_NO_PAD.encode(random()?))
 }
 
 fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<String, Failure> {
@@ -175,7 +192,7 @@ fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<Str
         let text = format!("{} already has a token named {name}", path.display());
         return Err(Failure::Usage(text));
     }
-    let token = URL_SAFE_NO_PAD.encode(random()?);
+    let token = generate()?;
     let line = Grant::of(&token, role, name).line() + &line_end(scope.as_ref());
     text_file::append_line(path, &line)
         .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
@@ -183,16 +200,24 @@ fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<Str
 }
 
 fn read(path: &Path) -> Result<Tokens, Failure> {
-    let cannot =
-        |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
-    if std::fs::metadata(path).map_err(cannot)?.len() > FILE_BYTES_MAX {
-        let text = format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display());
-        return Err(Failure::Usage(text));
-    }
-    let text = text_file::read(path).map_err(cannot)?;
-    Tokens::parse(&text).map_err(|bad| {
+    read_with(path, None)
+}
+
+/// The tokens of a file, and perhaps one more.
+pub(in crate::cli) fn read_with(path: &Path, more: Option<&Grant>) -> Result<Tokens, Failure> {
+    let text = text_file::read(path, text_file::BYTES_MAX)
+        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))?;
+    let lines: Vec<_> = text.lines().map(without_comment).chain(more.map(Grant::line)).collect();
+    Tokens::parse(&lines.join("\n")).map_err(|bad| {
         Failure::Usage(format!("{} is not a valid tokens file: {bad}", path.display()))
     })
+}
+
+/// Drops a comment after the name, which is the third word and may itself begin with `#`.
+fn without_comment(line: &str) -> String {
+    let words = line.split_whitespace().enumerate();
+    let words = words.take_while(|(index, word)| *index < 3 || !word.starts_with('#'));
+    words.map(|(_, word)| word).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

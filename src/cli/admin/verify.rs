@@ -28,6 +28,9 @@ const DIVERGED: &str = "diverged";
 /// Columns of the table of divergent partitions.
 const COLUMNS: &[&str] = &["partition", "equal_ms", "replica", "state", "lacks"];
 
+/// Most partitions in the table. While a node is away, hundreds differ in the same way.
+const TABLE_PARTITIONS_MAX: usize = 6;
+
 /// Arguments of `verify`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
@@ -246,8 +249,9 @@ impl Findings {
             }
             writeln!(out).map_err(Failure::output)?;
         }
-        let mut printer = Printer::new(format, COLUMNS, out);
-        for different in &self.different {
+        let mut printer = Printer::new(format, COLUMNS, &mut *out);
+        let shown = if format == Format::Table { TABLE_PARTITIONS_MAX } else { usize::MAX };
+        for different in self.different.iter().take(shown) {
             for (name, state, lacks) in &different.replicas {
                 let equal = different.equal_ms;
                 let row = [
@@ -261,6 +265,10 @@ impl Findings {
             }
         }
         printer.end().map_err(Failure::output)?;
+        if let rest @ 1.. = self.different.len().saturating_sub(shown) {
+            writeln!(out, "and {}; -o csv lists all", counted(rest, "more partition"))
+                .map_err(Failure::output)?;
+        }
         Ok(())
     }
 

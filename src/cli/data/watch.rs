@@ -108,7 +108,7 @@ impl Watch {
 
     fn first_cursor(&self) -> Result<Option<String>, Failure> {
         let Some(file) = &self.cursor_file else { return Ok(self.cursor.clone()) };
-        match text_file::read(file) {
+        match text_file::read(file, text_file::STATE_BYTES_MAX) {
             Ok(cursor) if cursor.trim().is_empty() => Err(Failure::Usage(format!(
                 "{} holds no cursor; delete it to start again",
                 file.display()

@@ -1,6 +1,7 @@
 //! An in-process cluster whose nodes can be started, killed, partitioned and restarted by number.
 
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 use peerage_client as client;
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::Dev;
+use super::access::Access;
 use super::settings::Common;
 use super::sites::Sites;
 use crate::cli::client::Client;
@@ -44,6 +46,7 @@ pub(crate) struct Cluster {
     one_way: Vec<String>,
     /// The further settings that all nodes share.
     extras: Extras,
+    access: Access,
     directory: Directory,
     /// Whether no node had a data directory before this run.
     is_new: bool,
@@ -113,6 +116,7 @@ impl Cluster {
         if mode == Some(Mode::PrimarySecondary) && count > REPLICAS_MAX.into() {
             return Err(Failure::Usage(too_many_members()));
         }
+        let access = Access::new(&common, &extras)?;
         let ports = ports(dev.port, count)?;
         let directory = Directory::new(dev.data_dir.as_deref(), "dev")?;
         let nodes = (0..count)
@@ -143,6 +147,7 @@ impl Cluster {
             cut: None,
             one_way: Vec::new(),
             extras,
+            access,
             directory,
             first_port: dev.port,
             first_http_port: dev.http_port,
@@ -163,7 +168,8 @@ impl Cluster {
         let enable = enable.text("search", "text").text("language", "english");
         for node in self.running().filter(|_| self.is_new) {
             // Only the first call changes anything; the others return once their node knows.
-            Client::new(&[node.client_addr().to_string()], Some(TIMEOUT_MS_MAX))?.call(&enable)?;
+            let timeout = Duration::from_millis(TIMEOUT_MS_MAX.into());
+            Client::wrap(self.client_of(node).with_timeout(timeout))?.call(&enable)?;
         }
         Ok(())
     }
@@ -173,7 +179,7 @@ impl Cluster {
         self.set_latency(self.latency);
         let common = self.extras.clone();
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
-        let redis_mode = self.redis_mode;
+        let (redis_mode, tokens) = (self.redis_mode, self.access.tokens()?.map(Arc::new));
         let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
@@ -192,7 +198,7 @@ impl Cluster {
         extras.cluster.mode = mode;
         extras.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
-        let options = NodeOptions { links, ..NodeOptions::default() };
+        let options = NodeOptions { links, tokens, ..NodeOptions::default() };
         let node = Node::start_with(dev_node.config.clone(), options, &extras)
             .map_err(|error| with_number(number, &start_failure(&error)))?;
         (dev_node.node, dev_node.is_removed) = (Some(node), false);
@@ -218,6 +224,33 @@ impl Cluster {
             self.sites.0.pop();
         }
         started.map(|()| number)
+    }
+
+    pub(super) fn access(&self) -> &Access {
+        &self.access
+    }
+
+    pub(super) fn reload_tokens(&self) -> Result<(), Failure> {
+        let Some(tokens) = self.access.tokens()? else { return Ok(()) };
+        for node in self.nodes.iter().filter_map(|dev_node| dev_node.node.as_ref()) {
+            node.replace_tokens(tokens.clone());
+        }
+        Ok(())
+    }
+
+    /// Starts node `number` as a new member. It must be the next one, or one that was removed.
+    pub(super) fn add_named_node(&mut self, number: usize) -> Result<(), Failure> {
+        if number == self.nodes.len() + 1 {
+            let site = self.sites.to_join("").map_err(Failure::Usage)?;
+            return self.add_node(site).map(drop);
+        }
+        if !self.dev_node(number)?.is_removed {
+            return Err(Failure::Failed(format!("n{number} is a member already")));
+        }
+        if self.dev_node(number)?.config.data_dir.exists() {
+            self.forget_node(number)?;
+        }
+        self.restart(number)
     }
 
     pub(super) fn sites(&self) -> &Sites {
@@ -266,6 +299,14 @@ impl Cluster {
         Ok(())
     }
 
+    /// Lets go of the nodes that have ended because `cluster remove` has removed them.
+    pub(super) fn notice_removals(&mut self) {
+        let has_left = |node: &mut Node| node.failed().is_some_and(|end| end.exit_code == 0);
+        for dev_node in self.nodes.iter_mut().filter(|dev_node| !dev_node.is_paused) {
+            dev_node.is_removed |= dev_node.node.take_if(has_left).is_some();
+        }
+    }
+
     /// Whether the node runs and knows that it owns partitions.
     pub(super) fn owns_data(&self, number: usize) -> bool {
         let view = self.nodes[number - 1].node.as_ref().map(Node::view);
@@ -311,16 +352,11 @@ impl Cluster {
         self.running().map(|node| node.cluster_addr().to_string()).collect()
     }
 
-    /// Stops node `number` as if its process had crashed.
-    pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
+    /// Takes out the running node `number`, so that the caller can kill it or shut it down.
+    pub(super) fn take(&mut self, number: usize) -> Result<Node, Failure> {
         self.resume(number)?;
-        match self.dev_node(number)?.node.take() {
-            Some(node) => {
-                node.kill();
-                Ok(())
-            }
-            None => Err(Failure::Failed(format!("n{number} is not running"))),
-        }
+        let node = self.dev_node(number)?.node.take();
+        node.ok_or_else(|| Failure::Failed(format!("n{number} is not running")))
     }
 
     /// Partitions the network into these groups of nodes.
@@ -391,6 +427,16 @@ impl Cluster {
 
     /// A client that fails over across these nodes, or across all if there are none.
     pub(crate) fn client(&mut self, numbers: &[usize]) -> Result<Client, Failure> {
+        let addrs = self.addrs(numbers)?;
+        Client::wrap(self.access.client(&addrs))
+    }
+
+    fn client_of(&self, node: &Node) -> client::Client {
+        self.access.client(&[node.client_addr().to_string()])
+    }
+
+    /// The client addresses of these nodes, or of all running ones if there are none.
+    pub(super) fn addrs(&mut self, numbers: &[usize]) -> Result<Vec<String>, Failure> {
         let mut addrs = Vec::new();
         for number in self.those(numbers, true) {
             let Some(node) = &self.dev_node(number)?.node else {
@@ -406,7 +452,7 @@ impl Cluster {
                 "no node is running; start one with `restart 1`",
             )));
         }
-        Client::new(&addrs, None)
+        Ok(addrs)
     }
 
     /// Waits until node `number`, or every running node, serves a read and, unless the network is
@@ -432,7 +478,7 @@ impl Cluster {
                     return Err(Failure::Failed(failure.text));
                 }
                 let Some(node) = waiting.first() else { return Ok(()) };
-                if reaches_all(node) && answers(node).await {
+                if reaches_all(node) && self.client_of(node).get(PROBE_KEY).await.is_ok() {
                     waiting.remove(0);
                     continue;
                 }
@@ -560,10 +606,6 @@ fn with_number(number: usize, failure: &Failure) -> Failure {
     let hint = "; choose other ports with --port, or free ones with --port 0";
     let hint = if failure.to_string().contains("cannot listen") { hint } else { "" };
     Failure::Failed(format!("n{number}: {failure}{hint}"))
-}
-
-async fn answers(node: &Node) -> bool {
-    client::Client::new([node.client_addr().to_string()]).get(PROBE_KEY).await.is_ok()
 }
 
 fn node_status(node: &Node) -> String {

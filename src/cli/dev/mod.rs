@@ -1,11 +1,15 @@
 //! `dev`: a whole cluster in one process, with a prompt for fault injection.
 
+mod access;
+mod arguments;
 mod cluster;
+mod command_line;
 mod prompt;
 mod ring;
 mod session;
 mod settings;
 mod sites;
+mod words;
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -13,6 +17,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Args;
+use peerage_server::logging;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
 use super::serve::mode_settings::ModeWord;
@@ -38,6 +44,7 @@ Examples:
   peerage dev --sites eu:3,us:3 --latency 40ms           two sites; try `partition eu | us`
   printf 'set k v\\nkill 2\\n@3 get k\\n' | peerage dev     run a script
   peerage dev --set notify_keyspace_events=Ex            give every node a setting
+  peerage dev --set tokens_file=tokens                   require tokens; SIGHUP reloads them
   peerage dev --port 0 -o json                           for a test that drives the prompt
   peerage dev --keep < /dev/null                         run without a prompt until SIGTERM
 
@@ -95,8 +102,17 @@ impl Dev {
         cluster.wait_until_ready(&runtime, None)?;
         cluster.enable_search_if_new()?;
         let output = self.output;
+        let hangup = cluster.access().has_tokens().then(|| {
+            runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(|error| {
+                Failure::Failed(format!("cannot install signal handlers: {error}"))
+            })
+        });
+        let hangup = hangup.transpose()?;
         session::greet(&cluster, output)?;
         let cluster = Arc::new(Mutex::new(cluster));
+        if let Some(hangup) = hangup {
+            runtime.spawn(reload_tokens(hangup, Arc::clone(&cluster)));
+        }
         let (ended, mut end) = tokio::sync::oneshot::channel();
         let reader = Arc::clone(&cluster);
         let keep = self.keep && !io::stdin().is_terminal();
@@ -121,5 +137,14 @@ impl Dev {
         });
         cluster.lock().expect("no command panics").shutdown();
         result
+    }
+}
+
+/// Reads the tokens file again on each SIGHUP, as a real node does.
+async fn reload_tokens(mut hangup: Signal, cluster: Arc<Mutex<Cluster>>) {
+    while hangup.recv().await.is_some() {
+        if let Err(why) = cluster.lock().expect("no command panics").reload_tokens() {
+            logging::warning(&format!("the old tokens stay valid: {why}"));
+        }
     }
 }

@@ -1,35 +1,46 @@
 //! The commands of the `dev` prompt.
 
 use std::fmt::Write as _;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use peerage_client::Call;
+use peerage_server::Node;
+use peerage_sim::CATALOGUE;
 
 use super::cluster::Cluster;
-use super::ring;
+use super::command_line::CommandLine;
 use super::sites::{Sites, latency, node_number};
+use super::{arguments, ring};
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::cli::{search, serve};
 
 const HELP: &str = "\
-  get KEY..             read keys
-  set KEY VALUE         write a key; VALUE goes to the end of the line
+Keys:
+  get KEY..             read keys; `get KEY --siblings` shows all concurrent values
+  set KEY VALUE         write a key; VALUE goes to the end of the line, or to the first option
   del KEY..             delete keys
   search QUERY          find values by their words
-  explain KEY..         what each replica holds, and why
+  explain KEY..         a key's replicas, what each holds, and why
   @N COMMAND            run a command through node N (default: the first that answers)
+The options and other commands of peerage work too, such as ring, conflicts, verify and bucket.
+`help set` lists options. `--context last_read` is the context of the key's last `get --siblings`:
+  @1 set cart milk,bread --level available --context last_read
+
+Nodes, written as 2 or n2:
   status                show each node's view of the cluster
-  kill N                stop node N abruptly, like kill -9
-  restart N             restart node N with its existing data
+  kill N, crash N       stop node N abruptly, like kill -9
+  stop N                stop node N gracefully, like SIGTERM
+  restart N, start N    restart node N with its existing data
   pause N               freeze node N, like SIGSTOP; its connections stay open
   resume N              let it go on
   join                  start one more node, which takes its share of the data
   remove N              move the data of node N, living or dead, to the others and remove it
   replace N             wipe the dead node N and rebuild it from the others
   partition 1,2 | 3,4   partition the network; unlisted nodes form another group
-  cut 1 -> 2,3          cut the network in one direction
+  cut 1 -> 2,3          cut the network in one direction; also `one_way 1 2`
   heal                  remove the network partition and all cuts
   latency TIME          set the one-way delay between sites, or without sites between nodes
   wait [SECONDS]        wait until every running node answers, or for a time
@@ -50,6 +61,25 @@ pub(super) struct Reply {
     pub(super) values: Vec<Option<String>>,
 }
 
+impl Reply {
+    /// Adds what `get` has found: nothing, or the winner among so many siblings.
+    pub(super) fn add_value(&mut self, value: Option<&[u8]>, siblings: u64) {
+        self.values.push(value.map(|value| String::from_utf8_lossy(value).into_owned()));
+        self.text.push_str(&value.map_or_else(|| String::from("(not found)"), text::printable));
+        if siblings > 1 {
+            write!(self.text, "   (one of {siblings} concurrent values)")
+                .expect("a string takes any text");
+        }
+        self.text.push('\n');
+    }
+}
+
+impl From<String> for Reply {
+    fn from(text: String) -> Self {
+        Self { text, values: Vec::new() }
+    }
+}
+
 /// One line of the prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Command {
@@ -57,8 +87,10 @@ enum Command {
     Help,
     Status,
     Kill(Vec<usize>),
+    Stop(Vec<usize>),
     Restart(Vec<usize>),
     Join(Option<String>),
+    JoinAs(usize),
     Remove(usize),
     Replace(usize),
     Partition(Vec<Vec<usize>>),
@@ -82,9 +114,22 @@ enum Verb {
 }
 
 /// Runs one line. Returns `None` if the user quits, and a usage error if it is not understood.
-pub(super) fn execute(cluster: &mut Cluster, line: &str) -> Result<Option<Reply>, Failure> {
+pub(super) fn execute(
+    cluster: &Mutex<Cluster>,
+    command_line: &mut CommandLine,
+    line: &str,
+) -> Result<Option<Reply>, Failure> {
+    let mut cluster = cluster.lock().expect("no command panics");
+    cluster.notice_removals();
+    let (nodes, rest) = via(line, cluster.sites()).map_err(Failure::Usage)?;
+    if let Some(arguments) = arguments::of(rest, !nodes.is_empty()) {
+        let variables = cluster.addrs(&nodes).map(|addrs| cluster.access().variables(&addrs));
+        // A signal can stop the cluster while the command runs.
+        drop(cluster);
+        return command_line.run(arguments, variables).map(Some);
+    }
     let command = parse(line, cluster.sites()).map_err(Failure::Usage)?;
-    (command != Command::Quit).then(|| perform(cluster, command)).transpose()
+    (command != Command::Quit).then(|| perform(&mut cluster, command)).transpose()
 }
 
 fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
@@ -94,9 +139,14 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
         Command::Help => Ok([HELP, SITES_HELP].concat()),
         Command::Status => Ok(cluster.status()),
         Command::Kill(numbers) => {
-            let numbers = cluster.those(&numbers, true);
-            let kill = |number| cluster.kill(number).map(|()| format!("n{number} was killed\n"));
-            numbers.into_iter().map(kill).collect()
+            each_running(cluster, &numbers, "was killed", |cluster, number| {
+                cluster.take(number).map(Node::kill)
+            })
+        }
+        Command::Stop(numbers) => {
+            each_running(cluster, &numbers, "has stopped", |cluster, number| {
+                cluster.take(number).map(Node::shutdown)
+            })
         }
         Command::Restart(numbers) => {
             let (numbers, runtime) = (cluster.those(&numbers, false), serve::runtime()?);
@@ -107,7 +157,12 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
             };
             numbers.into_iter().map(wait).collect()
         }
-        Command::Join(site) => ring::join(cluster, site),
+        Command::Join(site) => {
+            cluster.add_node(site).and_then(|number| ring::await_join(cluster, number))
+        }
+        Command::JoinAs(number) => {
+            cluster.add_named_node(number).and_then(|()| ring::await_join(cluster, number))
+        }
         Command::Remove(number) => ring::remove(cluster, number),
         Command::Replace(number) => ring::replace(cluster, number),
         Command::Partition(groups) => {
@@ -121,16 +176,8 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
             cluster.set_latency(delay);
             Ok(format!("messages take {} ms\n", delay.as_millis()))
         }
-        Command::Pause(numbers) => {
-            let numbers = cluster.those(&numbers, true);
-            let pause = |number| cluster.pause(number).map(|()| format!("n{number} is paused\n"));
-            numbers.into_iter().map(pause).collect()
-        }
-        Command::Resume(numbers) => {
-            let numbers = cluster.those(&numbers, true);
-            let resume = |number| cluster.resume(number).map(|()| format!("n{number} goes on\n"));
-            numbers.into_iter().map(resume).collect()
-        }
+        Command::Pause(numbers) => each_running(cluster, &numbers, "is paused", Cluster::pause),
+        Command::Resume(numbers) => each_running(cluster, &numbers, "goes on", Cluster::resume),
         Command::Heal => {
             cluster.heal();
             // Wait until the nodes notice, or the next command could still see the partition.
@@ -147,86 +194,65 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
         }
         Command::Data { nodes, verb } => return access(cluster, &nodes, verb),
     };
-    Ok(Reply { text: text?, values: Vec::new() })
+    text.map(Reply::from)
+}
+
+/// Acts on each of these nodes that runs, and reports it as `done`.
+fn each_running(
+    cluster: &mut Cluster,
+    numbers: &[usize],
+    done: &str,
+    act: fn(&mut Cluster, usize) -> Result<(), Failure>,
+) -> Result<String, Failure> {
+    let numbers = cluster.those(numbers, true).into_iter();
+    numbers.map(|number| act(cluster, number).map(|()| format!("n{number} {done}\n"))).collect()
 }
 
 fn access(cluster: &mut Cluster, nodes: &[usize], verb: Verb) -> Result<Reply, Failure> {
     let mut client = cluster.client(nodes)?;
-    let (mut lines, mut values) = (String::new(), Vec::new());
+    let mut reply = Reply::default();
     match verb {
         Verb::Set(key, value) => {
             client.call(&Call::set(key.as_bytes(), value.as_bytes()))?;
-            lines.push_str("ok\n");
+            reply.text.push_str("ok\n");
         }
         Verb::Get(keys) => {
             for key in keys {
                 let answer = client.call(&Call::get(key.as_bytes()))?;
-                if answer.is_not_found() {
-                    lines.push_str("(not found)\n");
-                    values.push(None);
-                    continue;
-                }
                 let value = answer.bytes("value").map_err(Failure::unreadable)?;
-                values.push(value.as_deref().map(|it| String::from_utf8_lossy(it).into_owned()));
-                lines.push_str(&text::printable(&value.unwrap_or_default()));
-                if let Some(siblings) = answer.number("siblings") {
-                    write!(lines, "   (one of {siblings} concurrent values)")
-                        .expect("a string takes any text");
-                }
-                lines.push('\n');
+                reply.add_value(value.as_deref(), answer.number("siblings").unwrap_or(1));
             }
         }
         Verb::Del(keys) => {
             for key in keys {
                 let answer = client.call(&Call::delete(key.as_bytes()))?;
                 let there = answer.claim("deleted");
-                lines.push_str(if there { "deleted\n" } else { "(did not exist)\n" });
+                reply.text.push_str(if there { "deleted\n" } else { "(did not exist)\n" });
             }
         }
         Verb::Search(query) => {
             let answer =
                 client.call(&Call::read("SEARCH").text("query", &query).json("fresh", "true"))?;
-            lines = search::listing(&answer.hits().map_err(Failure::unreadable)?);
+            reply.text = search::listing(&answer.hits().map_err(Failure::unreadable)?);
         }
         Verb::Explain(keys) => {
             for key in keys {
-                lines.push_str(&status::explained(&mut client, key.as_bytes())?);
+                reply.text.push_str(&status::explained(&mut client, key.as_bytes())?);
             }
         }
     }
-    Ok(Reply { text: lines, values })
+    Ok(reply)
+}
+
+/// The nodes that a leading `@N` names, and the rest of the line.
+fn via<'a>(line: &'a str, sites: &Sites) -> Result<(Vec<usize>, &'a str), String> {
+    let Some(rest) = line.trim().strip_prefix('@') else { return Ok((Vec::new(), line.trim())) };
+    let (word, rest) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+    Ok((sites.nodes(word)?, rest.trim_start()))
 }
 
 fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
-    let line = line.trim();
-    if let Some(rest) = line.strip_prefix('@') {
-        let (word, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        let nodes = sites.nodes(word)?;
-        return match parse(rest, sites)? {
-            Command::Data { nodes: inner, verb } if inner.is_empty() => {
-                Ok(Command::Data { nodes, verb })
-            }
-            Command::Data { .. }
-            | Command::Nothing
-            | Command::Help
-            | Command::Status
-            | Command::Kill(_)
-            | Command::Restart(_)
-            | Command::Join(_)
-            | Command::Remove(_)
-            | Command::Replace(_)
-            | Command::Partition(_)
-            | Command::Cut(..)
-            | Command::Latency(_)
-            | Command::Pause(_)
-            | Command::Resume(_)
-            | Command::Heal
-            | Command::Wait(_)
-            | Command::Quit => {
-                Err(String::from("@N must be followed by get, set, del, search or explain"))
-            }
-        };
-    }
+    let (nodes, line) = via(line, sites)?;
     let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let rest = rest.trim();
     let words = || rest.split_whitespace().map(String::from).collect::<Vec<_>>();
@@ -234,8 +260,8 @@ fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
         words if words.is_empty() => Err(format!("{name} needs a key")),
         words => Ok(words),
     };
-    let data = |verb| Ok(Command::Data { nodes: Vec::new(), verb });
-    match (name.to_ascii_lowercase().as_str(), rest) {
+    let data = |verb| Ok(Command::Data { nodes: nodes.clone(), verb });
+    let command = match (name.to_ascii_lowercase().as_str(), rest) {
         ("", _) => Ok(Command::Nothing),
         (comment, _) if comment.starts_with('#') => Ok(Command::Nothing),
         ("help" | "?", _) => Ok(Command::Help),
@@ -244,39 +270,66 @@ fn parse(line: &str, sites: &Sites) -> Result<Command, String> {
         ("quit" | "exit", "") => Ok(Command::Quit),
         ("wait", "") => Ok(Command::Wait(None)),
         ("wait", seconds) => wait_time(seconds),
-        ("kill", word) => sites.nodes(word).map(Command::Kill),
-        ("restart", word) => sites.nodes(word).map(Command::Restart),
+        ("kill" | "crash" | "stop" | "pause" | "cut" | "one_way" | "partition", _)
+            if rest.contains(" for ") && sites.nodes("for").is_err() =>
+        {
+            Err(String::from("here a fault takes no `for`; end it with start, resume or heal"))
+        }
+        ("kill" | "crash", word) => sites.nodes(word).map(Command::Kill),
+        ("stop", word) => sites.nodes(word).map(Command::Stop),
+        ("restart" | "start", word) => sites.nodes(word).map(Command::Restart),
         ("pause", word) => sites.nodes(word).map(Command::Pause),
         ("resume", word) => sites.nodes(word).map(Command::Resume),
-        ("cut", words) => one_way(words, sites),
+        ("one_way", _) if words().len() == 2 && !rest.contains("->") => {
+            one_way(&words().join("->"), sites)
+        }
+        ("cut" | "one_way", words) => one_way(words, sites),
         ("latency", time) => latency(time).map(Command::Latency),
-        ("join", site) => sites.to_join(site).map(Command::Join),
+        ("join", word) => node_number(word)
+            .map(Command::JoinAs)
+            .or_else(|_no_node| sites.to_join(word).map(Command::Join)),
         ("remove", number) => node_number(number).map(Command::Remove),
         ("replace", number) => node_number(number).map(Command::Replace),
         ("partition", groups) => partition(groups, sites),
         ("get", _) => data(Verb::Get(some_words()?)),
-        ("del", _) => data(Verb::Del(some_words()?)),
+        ("del" | "delete", _) => data(Verb::Del(some_words()?)),
         ("search", query) => data(Verb::Search(query.into())),
         ("explain", _) => data(Verb::Explain(some_words()?)),
-        ("set", rest) => match rest.split_once(char::is_whitespace) {
+        ("set" | "put", rest) => match rest.split_once(char::is_whitespace) {
             Some((key, value)) => data(Verb::Set(key.into(), value.trim_start().into())),
             None => Err(String::from("set needs a key and a value")),
         },
+        (step, _) if step != "heal" && CATALOGUE.iter().any(|fault| fault.name == step) => {
+            Err(format!("{step} needs the simulator; write it as a step for `peerage sim run`"))
+        }
+        ("count", _) => Err(String::from("the prompt has no count; use scan, or redis-cli dbsize")),
+        ("expire", _) => Err(String::from("the prompt has no expire; use set --ttl, or redis-cli")),
         _ => Err(format!("unknown command {line:?}; type help for a list")),
+    }?;
+    if !nodes.is_empty() && !matches!(command, Command::Data { .. }) {
+        return Err(String::from("@N must be followed by a request, such as get or set"));
     }
+    Ok(command)
 }
 
-fn wait_time(seconds: &str) -> Result<Command, String> {
-    match seconds.parse::<u64>() {
-        Ok(seconds) if seconds <= 3_600 => Ok(Command::Wait(Some(Duration::from_secs(seconds)))),
-        Ok(_) | Err(_) => Err(String::from("wait takes a number of seconds up to 3600")),
+/// Parses a number of seconds, or a time with a unit.
+fn wait_time(time: &str) -> Result<Command, String> {
+    let seconds = time.parse().ok().map(Duration::from_secs);
+    match seconds.or_else(|| humantime::parse_duration(time.trim_matches('"')).ok()) {
+        Some(time) if time <= Duration::from_hours(1) => Ok(Command::Wait(Some(time))),
+        Some(_) | None => Err(String::from("wait takes a number of seconds up to 3600")),
     }
 }
 
 fn partition(groups: &str, sites: &Sites) -> Result<Command, String> {
     let mut seen = Vec::new();
     let mut parsed = Vec::new();
-    for list in groups.split('|') {
+    // A scenario writes `[["n1"], ["n2", "n3"]]`.
+    let groups = groups.replace("],", "|");
+    if groups.trim_end_matches([']', ' ']).contains(']') {
+        return Err(String::from("expected a comma right after each group's bracket"));
+    }
+    for list in groups.replace(['[', ']'], " ").split('|') {
         let numbers = group(list, sites)?;
         if numbers.is_empty() {
             return Err(String::from("expected groups of nodes, such as: partition 1,2 | 3,4,5"));
@@ -370,7 +423,7 @@ mod tests {
         check("cut 1 -> 1,2", "cut needs different nodes on the two sides of ->");
         check("get", "get needs a key");
         check("set k", "set needs a key and a value");
-        check("@2 kill 3", "@N must be followed by get, set, del, search or explain");
+        check("@2 kill 3", "@N must be followed by a request, such as get or set");
         check("wait long", "wait takes a number of seconds up to 3600");
         check("partition 1,2 | 2,3", "node 2 is in two groups");
         check("partition", "expected groups of nodes, such as: partition 1,2 | 3,4,5");

@@ -20,9 +20,8 @@ const BUSY_FOR: Duration = Duration::from_secs(45);
 /// Time between two looks at a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Starts one more node, which takes its share.
-pub(super) fn join(cluster: &mut Cluster, site: Option<String>) -> Result<String, Failure> {
-    let number = cluster.add_node(site)?;
+/// Waits until the new node `number` has taken its share.
+pub(super) fn await_join(cluster: &mut Cluster, number: usize) -> Result<String, Failure> {
     let (name, addr) = (name(number), cluster.client_addr(number));
     // A new site stores nothing until it has a replication factor.
     let site = cluster.sites().of(number).map(String::from);

@@ -17,6 +17,7 @@ use rustyline::error::ReadlineError;
 use serde_json::json;
 
 use super::cluster::Cluster;
+use super::command_line::CommandLine;
 use super::prompt;
 use crate::cli::failure::Failure;
 
@@ -60,12 +61,13 @@ pub(super) fn run(cluster: &Mutex<Cluster>, output: Output) -> Result<Ended, Fai
 fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
     let failed = |error: ReadlineError| Failure::Failed(format!("terminal error: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
+    let mut command_line = CommandLine::new();
     loop {
         match editor.readline(PROMPT) {
             Ok(line) => {
                 // Run the line even if it cannot be added to the history.
                 let _ = editor.add_history_entry(&line);
-                match prompt::execute(&mut cluster.lock().expect("no command panics"), &line) {
+                match prompt::execute(cluster, &mut command_line, &line) {
                     Ok(None) => return Ok(Ended::Quit),
                     Ok(Some(reply)) => print(&reply.text)?,
                     Err(failure) => print(&format!("{failure}\n"))?,
@@ -81,15 +83,15 @@ fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
 /// Runs every line, and then fails if any was not understood.
 fn run_script(cluster: &Mutex<Cluster>, output: Output) -> Result<Ended, Failure> {
     let (mut ended, mut mistakes) = (Ended::EndOfInput, Vec::new());
+    let mut command_line = CommandLine::new();
     for (line, number) in io::stdin().lock().lines().zip(1_u64..) {
         let line = line.map_err(|error| Failure::Failed(format!("cannot read stdin: {error}")))?;
         let line = line.trim_start_matches('\u{feff}');
         if output == Output::Text && !line.trim().is_empty() {
             print(&format!("{PROMPT}{line}\n"))?;
         }
-        let mut cluster = cluster.lock().expect("no command panics");
-        let (result, nodes) = (prompt::execute(&mut cluster, line), cluster.describe());
-        drop(cluster);
+        let result = prompt::execute(cluster, &mut command_line, line);
+        let nodes = cluster.lock().expect("no command panics").describe();
         if let Err(Failure::Usage(why)) = &result {
             mistakes.push(format!("stdin:{number}: {why}"));
         }

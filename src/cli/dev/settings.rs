@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use peerage_core::api::Mode;
 use peerage_core::config::Config;
-use peerage_server::Extras;
+use peerage_server::{Extras, logging};
 use toml::de::{DeTable, DeValue};
 
 use crate::cli::failure::Failure;
 use crate::cli::serve::RedisMode;
-use crate::cli::serve::settings::{Loaded, parse_file};
-use crate::cli::settings::{home, text_file};
+use crate::cli::serve::settings::{Loaded, complete, parse_file, read_file};
+use crate::cli::settings::home;
 
 /// Log segment size: small, because several nodes share a laptop's disk.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
-/// The settings that give a node its identity, addresses and credentials. `dev` chooses those.
+/// The settings that give a node its identity and its place in a cluster. `dev` chooses those.
 const OWN: &str = "node_id data_dir host port cluster_port http_port seeds peers primary site zone \
-                   replace auto_join redirect cluster_secret_file tokens_file log_format log_level";
-const OWN_PREFIXES: [&str; 3] = ["advertise_", "bootstrap_", "tls_"];
+                   replace auto_join redirect cluster_secret_file log_format";
+const OWN_PREFIXES: [&str; 2] = ["advertise_", "bootstrap_"];
 
 #[derive(Args, Debug)]
 pub(super) struct SettingsFlags {
     /// Settings file for every node, as for `serve`; names, addresses and credentials are ignored
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     config: Option<PathBuf>,
-    /// A setting for every node, such as `notify_keyspace_events=Ex`; may be repeated. Ports
-    /// count up from the first node
+    /// A setting for every node, such as `replicas=2` or `tokens_file=tokens`; may be repeated.
+    /// Ports count up from the first node
     #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
 }
@@ -46,12 +46,14 @@ impl SettingsFlags {
         values.extend(self.set.iter().cloned());
         values.entry("segment_bytes".into()).or_insert_with(|| SEGMENT_BYTES.to_string());
         let lines: Vec<_> = values.iter().map(|(name, it)| format!("{name} = {it}")).collect();
-        let Loaded { config, mut extras, requested, .. } =
+        let Loaded { mut config, mut extras, requested, logs, .. } =
             parse_file(Path::new("what --set gives"), &lines.join("\n"))?;
-        if let Some(folder) = &mut extras.model_dir {
-            *folder = home::expand(folder).map_err(Failure::Usage)?;
+        complete(&mut config, &mut extras)?;
+        if logs.level().is_some() {
+            logging::set_level(logs.level());
         }
-        let mode = values.get("mode").and_then(|it| Mode::from_name(it.trim_matches(['"', '\''])));
+        let mode = values.get("mode").map(|word| word.to_ascii_lowercase());
+        let mode = mode.and_then(|it| Mode::from_name(it.trim_matches(['"', '\''])));
         Ok(Common { config, extras, mode, redis_mode: requested.redis_mode })
     }
 }
@@ -60,15 +62,19 @@ fn is_own(name: &str) -> bool {
     OWN.split(' ').any(|own| own == name) || OWN_PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
+/// A real node's file names credentials that only its machine has, so those need `--set`.
+fn is_ignored_in_file(name: &str) -> bool {
+    is_own(name) || name.starts_with("tls_") || matches!(name, "tokens_file" | "log_level")
+}
+
 /// The settings of a file that apply, each with its value in TOML.
 fn read(path: &Path) -> Result<BTreeMap<String, String>, Failure> {
-    let text = text_file::read(path)
-        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))?;
+    let text = read_file(path)?;
     parse_file(path, &text)?;
     let (table, _) = DeTable::parse_recoverable(&text);
     let all = table.get_ref().iter();
     let all = all.map(|(name, value)| (name.get_ref().to_string(), text[value.span()].to_owned()));
-    let (own, values): (BTreeMap<_, _>, _) = all.partition(|(name, _)| is_own(name));
+    let (own, values): (BTreeMap<_, _>, _) = all.partition(|(name, _)| is_ignored_in_file(name));
     if !own.is_empty() {
         let names = own.into_keys().collect::<Vec<_>>().join(", ");
         eprintln!("peerage: dev ignores these settings of {}: {names}", path.display());

@@ -39,7 +39,7 @@ impl Sites {
 
     /// The numbers of the nodes that a word at the prompt names: one node, or those of a site.
     pub(super) fn nodes(&self, word: &str) -> Result<Vec<usize>, String> {
-        if let Some(numbers) = self.by_name().remove(word) {
+        if let Some(numbers) = self.by_name().remove(word.trim_matches('"')) {
             return Ok(numbers);
         }
         match node_number(word) {
@@ -86,9 +86,9 @@ pub(super) fn latency(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a node number, written as 2 or n2.
+/// Parses a node number, written as 2, n2 or "n2".
 pub(super) fn node_number(word: &str) -> Result<usize, String> {
-    let digits = word.trim().trim_start_matches('n');
+    let digits = word.trim().trim_matches('"').trim_start_matches('n');
     digits.parse().map_err(|_not_a_number| {
         if word.is_empty() {
             String::from("missing node number")

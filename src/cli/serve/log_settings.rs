@@ -23,6 +23,8 @@ pub(crate) struct LogSettings {
 #[serde(rename_all = "lowercase")]
 enum LevelWord {
     Error,
+    #[value(alias = "warning")]
+    #[serde(alias = "warning")]
     Warn,
     Info,
     Debug,

@@ -22,7 +22,8 @@
 //! `~/` is the home directory, unless the path exists as written.
 //!
 //! The settings, secret and token files may be UTF-8, with or without a byte order mark, or UTF-16
-//! with one. They need no final newline.
+//! with one. They need no final newline, and `#` begins a comment. A file with a secret or a
+//! client's token may have 4 KiB, and the others 1 MiB. Words such as `info` may be in upper case.
 //!
 //! `peerage config show` takes the same flags, variables and file as `serve`, and prints the
 //! effective settings as a settings file. `peerage config check` also validates them and the files
@@ -54,7 +55,7 @@ use super::slow_log_settings::SlowLogFlags;
 use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
-use crate::cli::settings::{home, text_file, units};
+use crate::cli::settings::{choices, home, text_file, units};
 
 /// Settings given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
@@ -191,12 +192,7 @@ impl Settings {
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
         let Loaded { config: base, mut extras, requested, modes, logs } = match &self.config {
             None => Loaded::default(),
-            Some(path) => {
-                let text = text_file::read(path).map_err(|error| {
-                    Failure::Usage(format!("cannot read {}: {error}", path.display()))
-                })?;
-                parse_file(path, &text)?
-            }
+            Some(path) => parse_file(path, &read_file(path)?)?,
         };
         let mut config = self.over(base);
         if split_zone(&config.zone).1 != config.zone {
@@ -205,11 +201,10 @@ impl Settings {
         self.cluster.apply(&mut extras)?;
         self.search.apply(&mut extras);
         self.http.apply(&mut extras);
-        extras.rdb_writer = Some(crate::cli::backup::rdb::write_in_node);
         self.slow_log.apply(&mut extras);
         self.notifications.apply(&mut extras);
         extras.tls = self.tls.over(extras.tls);
-        expand_paths(&mut config, &mut extras)?;
+        complete(&mut config, &mut extras)?;
         let logs = self.logs.over(&logs);
         let requested = Requested {
             replicas: self.replicas.or(requested.replicas),
@@ -280,8 +275,9 @@ impl DurabilityWord {
     }
 }
 
-/// Expands `~` in every path, wherever it was given.
-fn expand_paths(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
+/// Adds what every node needs, also one of `dev`: the writer of RDB files, and paths without `~`.
+pub(crate) fn complete(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
+    extras.rdb_writer = Some(crate::cli::backup::rdb::write_in_node);
     let optional = [
         &mut config.cluster_secret_file,
         &mut config.tokens_file,
@@ -302,11 +298,17 @@ fn is_address(text: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
+pub(crate) fn read_file(path: &Path) -> Result<String, Failure> {
+    text_file::read(path, text_file::BYTES_MAX)
+        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))
+}
+
 pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     let bad = |error: toml::de::Error| {
+        let error = describe(&error);
         Failure::Usage(format!("{} is not a valid settings file:\n{error}", path.display()))
     };
-    let text = &units::resolve(text).map_err(|why| {
+    let text = &units::resolve(&choices::resolve(text)).map_err(|why| {
         Failure::Usage(format!("{} is not a valid settings file: {why}", path.display()))
     })?;
     let mut extras = Extras::default();
@@ -334,6 +336,17 @@ pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
         modes: toml::from_str(text).map_err(bad)?,
         logs: toml::from_str(text).map_err(bad)?,
     })
+}
+
+/// The error with its quoted line, which in a wrong file may be long or binary, and with advice.
+fn describe(error: &toml::de::Error) -> String {
+    let cut =
+        |line: &str| line.chars().filter(|character| !character.is_control()).take(1_000).collect();
+    let mut lines: Vec<String> = error.to_string().lines().map(cut).collect();
+    if error.message().starts_with("duplicate key") {
+        lines.push(String::from("an earlier line has this setting too; keep only one of them"));
+    }
+    lines.join("\n")
 }
 
 fn parse_host(text: &str) -> Result<IpAddr, String> {

@@ -1,0 +1,108 @@
+//! Parses arguments, with the habits that all commands share: `--host` and `--port` wherever there
+//! is `--addr`, and the words of a choice in either case.
+
+use std::ffi::OsString;
+
+use clap::builder::{NonEmptyStringValueParser, ValueParser};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
+use peerage_core::config::Config;
+
+use super::{Cli, search, short_help};
+
+/// Every command with its arguments.
+pub(super) fn definition() -> Command {
+    with_habits(Cli::command())
+}
+
+/// Parses the arguments of the process.
+pub(super) fn parse(mut args: Vec<OsString>) -> Result<Cli, Error> {
+    let mut matches = matches_of(definition(), &args)?;
+    if let Some(addr) = host_and_port(innermost(&matches).1)? {
+        let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
+        args.insert(end, format!("--addr={addr}").into());
+        matches = matches_of(definition(), &args)?;
+    }
+    Cli::from_arg_matches_mut(&mut matches)
+}
+
+/// Parses the words that follow `peerage`, and ignores the environment.
+pub(super) fn matches(words: &[String]) -> Result<ArgMatches, Error> {
+    fn without_variables(command: Command) -> Command {
+        command.mut_args(|arg| arg.env(None)).mut_subcommands(without_variables)
+    }
+    let mut args = vec![OsString::from("peerage")];
+    args.extend(words.iter().map(OsString::from));
+    matches_of(without_variables(definition()), &args)
+}
+
+/// The full name of the chosen command, such as `cluster wait`, and its arguments.
+pub(super) fn innermost(mut matches: &ArgMatches) -> (String, &ArgMatches) {
+    let mut names = Vec::new();
+    while let Some((name, inner)) = matches.subcommand() {
+        names.push(name);
+        matches = inner;
+    }
+    (names.join(" "), matches)
+}
+
+/// Whether an argument takes one of a few words. A parser that returns the word as it was typed
+/// does not count, because its users compare that text.
+pub(super) fn is_choice(arg: &Arg) -> bool {
+    arg.get_action().takes_values()
+        && !arg.get_possible_values().is_empty()
+        && arg.get_value_parser().type_id() != ValueParser::string().type_id()
+}
+
+fn matches_of(command: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
+    let mut args = args.to_vec();
+    search::protect_conditions(&mut args);
+    command.try_get_matches_from(&args).map_err(|error| {
+        let is_short = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+            || error.kind() == ErrorKind::DisplayHelp && args.iter().any(|arg| arg == "-h");
+        let short = || short_help::shorten(definition()).try_get_matches_from(&args).err();
+        is_short.then(short).flatten().unwrap_or(error)
+    })
+}
+
+fn with_habits(mut command: Command) -> Command {
+    let addr = command.get_arguments().find(|arg| arg.get_id() == "addr");
+    if let Some(order) = addr.map(Arg::get_display_order) {
+        let host = Arg::new("addr_host")
+            .long("host")
+            .value_name("HOST")
+            .value_parser(NonEmptyStringValueParser::new())
+            .help("Host of the node, in place of --addr [default: 127.0.0.1]");
+        let port = Arg::new("addr_port")
+            .long("port")
+            .value_name("PORT")
+            .value_parser(clap::value_parser!(u16).range(1..))
+            .help("Client port of the node, in place of --addr [default: 6379]");
+        command = command.args([host, port].map(|arg| arg.display_order(order)));
+    }
+    command
+        .mut_args(|arg| if is_choice(&arg) { arg.ignore_case(true) } else { arg })
+        .mut_subcommands(with_habits)
+}
+
+/// The address that `--host` and `--port` give. Like any flag, they override a variable.
+fn host_and_port(options: &ArgMatches) -> Result<Option<String>, Error> {
+    let host = options.try_get_one::<String>("addr_host").ok().flatten();
+    let port = options.try_get_one::<u16>("addr_port").ok().flatten();
+    if host.is_none() && port.is_none() {
+        return Ok(None);
+    }
+    let host = host.map_or("127.0.0.1", |host| host.trim_matches(['[', ']']));
+    let port = port.copied().unwrap_or(Config::default().port);
+    let why = if options.value_source("addr") == Some(ValueSource::CommandLine) {
+        "give either --addr HOST:PORT, or --host and --port\n"
+    } else if host.parse::<std::net::Ipv6Addr>().is_ok() {
+        return Ok(Some(format!("[{host}]:{port}")));
+    } else if host.contains([':', ',']) {
+        "--host takes one host without a port; use --addr HOST:PORT\n"
+    } else {
+        return Ok(Some(format!("{host}:{port}")));
+    };
+    Err(Error::raw(ErrorKind::ArgumentConflict, why))
+}

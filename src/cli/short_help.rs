@@ -1,0 +1,73 @@
+//! The help of `-h`, which fits one screen. `--help` and the manual pages leave nothing out.
+
+use clap::{Arg, Command};
+
+/// The commands that `peerage -h` describes. It only names the others.
+const MAIN_COMMANDS: &str = "serve dev get set del scan status ring cluster explain bucket sim";
+
+/// The options that are shown for the commands that have many.
+const MAIN_OPTIONS: [(&str, &str); 15] = [
+    ("serve", NODE),
+    ("config check", NODE),
+    ("config show", NODE),
+    ("dev", "nodes sites latency port data-dir mode keep set"),
+    ("set", "value-file context ttl if-absent if-match level addr bucket"),
+    ("search", "mode limit filter sort count-by all fresh addr bucket"),
+    ("import", "from follow verify key-column value-column records addr bucket"),
+    ("export", "rdb prefix match level addr bucket output"),
+    ("backup restore", "at prefix into delete-extra dry-run yes addr bucket"),
+    ("bucket create", BUCKET),
+    ("bucket set", BUCKET),
+    ("bench throughput", "addr nodes sizes operations clients pipeline value-bytes seconds"),
+    ("sim run", "traffic mode seed seeds from jobs output html"),
+    ("sim replay", "traffic mode seed expect-hash events"),
+    ("sim shrink", "traffic mode seed seeds from runs to"),
+];
+const NODE: &str = "seed data-dir host port node-id replicas config peers primary http-port";
+const BUCKET: &str = "level allow-mult linearizable single-partition convergent evict search";
+
+/// The options that are left out for every other command that connects to a node.
+const RARE_OPTIONS: &str = "host timeout-ms token-file tls-ca-file session-file base64 request-id";
+
+/// Hides all but the main commands and options.
+pub(super) fn shorten(root: Command) -> Command {
+    let names = root.get_subcommands().map(Command::get_name);
+    let others: Vec<&str> = names.filter(|name| !lists(MAIN_COMMANDS, name)).collect();
+    let footer = format!(
+        "More commands: {}\n\nStart with `peerage dev`. `peerage --help` describes every command.",
+        others.join(", ")
+    );
+    root.after_help(footer).mut_subcommands(|command| {
+        let name = command.get_name().to_owned();
+        shorten_command(command, &name).hide(!lists(MAIN_COMMANDS, &name))
+    })
+}
+
+fn shorten_command(command: Command, name: &str) -> Command {
+    let main = MAIN_OPTIONS.iter().find(|(known, _)| *known == name).map(|(_, main)| *main);
+    let is_shown = |arg: &Arg| {
+        let flag = arg.get_long().unwrap_or_default();
+        let is_main = main.map_or(!lists(RARE_OPTIONS, flag), |main| lists(main, flag));
+        is_main || arg.is_positional() || arg.is_required_set()
+    };
+    let more = if command.get_arguments().all(is_shown) { "details" } else { "more options" };
+    command
+        .after_help(format!("See `peerage {name} --help` for {more}."))
+        .mut_args(|arg| {
+            let is_hidden = !is_shown(&arg);
+            // A switch needs no list of `true` and `false`.
+            let is_switch = arg.is_require_equals_set();
+            arg.hide_short_help(is_hidden)
+                .hide_possible_values(is_switch)
+                .env(None)
+                .help_heading(None)
+        })
+        .mut_subcommands(|inner| {
+            let name = format!("{name} {}", inner.get_name());
+            shorten_command(inner, &name)
+        })
+}
+
+fn lists(list: &str, word: &str) -> bool {
+    list.split(' ').any(|listed| listed == word)
+}
