@@ -1,10 +1,11 @@
 //! Seeds and addresses: what a node does with those that operators and containers give it.
 
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Json, Node, free_port, let_pass, wait_for};
+use crate::common::{Json, Node, binary, cli, folder, free_port, let_pass, printed, wait_for};
 
 /// Waits until the node, which belongs to no cluster, says that it waits for this.
 pub(crate) fn wait_for_detail(node: &Node, text: &str) {
@@ -80,4 +81,48 @@ fn flags_that_disagree_with_the_cluster_get_a_warning_and_defaults_do_not() {
         let warning = format!("--{name} {value} has no effect");
         assert!(node.printed().contains(&warning), "{}", node.printed());
     }
+}
+
+#[test]
+fn the_usual_ways_to_give_seeds_work_or_the_error_gives_the_flag_that_does() {
+    let both = r#"seeds = ["a:7379","b:1"]"#;
+    let cases: [(&[&str], i32, &str); 12] = [
+        (&["--seeds", "a,b:1,"], 0, both),
+        (&["--join", "a", "b:1"], 0, both),
+        (&["--seed", "a,", "b:1"], 0, both),
+        (&["--seed", " a b:1"], 0, both),
+        (&["--seed", "::1, [::1], [::1]:1"], 0, r#"["[::1]:7379","[::1]:7379","[::1]:1"]"#),
+        (&["--seed", " "], 2, "invalid seed"),
+        (&["--seed", "7380"], 2, "--seed 127.0.0.1:7380"),
+        (&["--seed", "redis://a:1"], 2, "expected HOST:CLUSTER_PORT"),
+        (&["--seed", "a:1:2"], 2, "--peers a:1:2"),
+        (&["--peers", "a:1,b:2"], 2, "--seed a:1,b:2"),
+        (&["--peers", "a:1", "b:2", "--replicas", "2"], 2, "--seed a:1,b:2"),
+        (&["--peers", "a:1", "--node-id", "b"], 2, "--seed a:1"),
+    ];
+    for (flags, code, expected) in cases {
+        let output = cli(&[&["config", "show"], flags].concat());
+        let text = printed(&output);
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{flags:?}: {text}");
+    }
+}
+
+#[test]
+fn a_member_finds_its_default_directory_during_and_after_a_start_without_peers() {
+    let folder = folder();
+    let create = |name: &str| {
+        let mut node = Node::new("n1");
+        node.data = folder.path().join(name);
+        node.start();
+        node.wait_ready();
+    };
+    let takes_own = |flags: &[&str]| {
+        let mut command = Command::new(binary());
+        command.current_dir(&folder).args(["config", "show", "--node-id", "n1"]).args(flags);
+        printed(&command.output().unwrap()).contains("peerage-data-n1")
+    };
+    create("peerage-data-n1");
+    assert!(takes_own(&[]) && !takes_own(&["--mode", "masterless"]));
+    create("peerage-data");
+    assert!(takes_own(&["--peers", "n2:1:2"]) && !takes_own(&[]));
 }

@@ -7,6 +7,7 @@ pub(super) mod log_settings;
 pub(super) mod mode_settings;
 mod notification_settings;
 mod reload;
+mod seeds;
 pub(super) mod settings;
 mod slow_log_settings;
 mod tls_settings;
@@ -241,7 +242,8 @@ fn start_line(node: &Node, config: &Config) -> String {
 /// The node's membership state, in one line.
 pub(crate) fn status_line(view: &Arc<View>) -> String {
     match (&view.phase, &view.layout) {
-        (Phase::Unborn(waits), _) => format!("waiting: {waits}"),
+        (Phase::Unborn(remedy), Some(_)) => format!("wrong cluster: {remedy}"),
+        (Phase::Unborn(waits), None) => format!("waiting: {waits}"),
         (Phase::Refused(why), _) if why.starts_with(CODE_REMOVED) => why.clone(),
         (Phase::Refused(why), _) => format!("refused: {why}"),
         (Phase::Member, None) => String::from("member, waiting for the layout"),

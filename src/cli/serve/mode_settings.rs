@@ -28,7 +28,7 @@ pub(crate) struct ModeSettings {
     mode: Option<ModeWord>,
     /// The other members, comma-separated: ID:PORT:CLUSTER_PORT on this host, or
     /// ID@HOST:PORT:CLUSTER_PORT
-    #[arg(long, value_name = "PEER", value_delimiter = ',')]
+    #[arg(long, value_name = "PEER", value_delimiter = ',', num_args = 1..)]
     #[arg(env = "PEERAGE_PEERS", hide_env_values = true)]
     #[expect(clippy::doc_markdown, reason = "this is help text")]
     pub(crate) peers: Option<Vec<String>>,
@@ -96,17 +96,31 @@ impl ModeSettings {
         extras: &mut Extras,
         requested: &Requested,
     ) -> Result<(), Failure> {
-        self.check(requested).map_err(Failure::Usage)?;
         let peers = self.other_members(config).map_err(Failure::Usage)?;
+        self.check(requested).map_err(Failure::Usage)?;
         config.seeds.extend(peers.iter().map(|peer| peer.seed(config.host)));
-        if let (Some(name), Some(_), None) = (&config.node_id, &self.peers, &requested.data_dir) {
-            config.data_dir = own_directory(&config.data_dir, name);
+        if let (Some(name), None) = (&config.node_id, &requested.data_dir) {
+            config.data_dir = self.default_directory(config, name);
         }
         extras.cluster.peer_names = peers.iter().map(|peer| peer.name.to_owned()).collect();
         extras.cluster.mode = self.mode.map(ModeWord::mode);
         extras.cluster.prefers_primary = self.primary.unwrap_or_default();
         extras.redirect = self.redirect.unwrap_or_default();
         Ok(())
+    }
+
+    /// A node with `--peers` has a directory of its own, so that several can start in one folder.
+    /// It keeps the ordinary one if its data is only there, and finds its own without the flag.
+    fn default_directory(&self, config: &Config, name: &str) -> PathBuf {
+        let (shared, own) = (&config.data_dir, own_directory(&config.data_dir, name));
+        let (has_shared, has_own) = (may_belong_to(shared, name), may_belong_to(&own, name));
+        let takes_own = if self.peers.is_some() {
+            has_own || !has_shared
+        } else {
+            let wants_other = !config.seeds.is_empty() || self.mode == Some(ModeWord::Masterless);
+            has_own && !has_shared && !wants_other
+        };
+        if takes_own { own } else { shared.clone() }
     }
 
     fn check(&self, requested: &Requested) -> Result<(), String> {
@@ -133,17 +147,18 @@ impl ModeSettings {
     /// The peers. The list may include this node, so that all members can share one list.
     fn other_members(&self, config: &Config) -> Result<Vec<Peer<'_>>, String> {
         let Some(entries) = &self.peers else { return Ok(Vec::new()) };
+        let parsed = entries
+            .iter()
+            .map(|entry| Peer::parse(entry.trim()).ok_or_else(|| invalid_peer(entry, entries)));
+        let parsed: Vec<Peer<'_>> = parsed.collect::<Result<_, _>>()?;
         let Some(me) = config.node_id.as_deref() else {
-            return Err(String::from("--peers needs --node-id, the id that the peers know it by"));
+            return Err(String::from(
+                "--peers needs --node-id, the id that the peers know it by. For a cluster without \
+                 a primary, use --seed HOST:CLUSTER_PORT instead",
+            ));
         };
         let (mut names, mut seeds, mut peers) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        for entry in entries {
-            let peer = Peer::parse(entry.trim()).ok_or_else(|| {
-                format!(
-                    "invalid peer {entry:?}; expected ID:PORT:CLUSTER_PORT or \
-                     ID@HOST:PORT:CLUSTER_PORT, such as node2:6380:7380"
-                )
-            })?;
+        for (entry, peer) in entries.iter().zip(parsed) {
             let name = peer.name;
             let is_here = peer.port == config.port && peer.is_on_host_of(config);
             if !names.insert(name) {
@@ -199,12 +214,18 @@ impl<'a> Peer<'a> {
     }
 }
 
-/// The default data directory of a node with `--peers`, so that several can start in one folder.
-/// A node that already has its data in `shared`, the ordinary default, keeps it there.
+/// The refusal of an entry of `--peers`. Plain addresses were probably meant as seeds.
+fn invalid_peer(entry: &str, entries: &[String]) -> String {
+    let seeds = super::seeds::parse(entries).map(|seeds| seeds.join(","));
+    format!(
+        "invalid peer {entry:?}. To join other nodes, give their cluster ports (by default the \
+         client port + 1000) as seeds: --seed {}. --peers is for a cluster with a primary, and \
+         takes ID:PORT:CLUSTER_PORT or ID@HOST:PORT:CLUSTER_PORT, such as node2:6380:7380",
+        seeds.as_deref().unwrap_or("HOST:CLUSTER_PORT")
+    )
+}
+
 fn own_directory(shared: &Path, name: &str) -> PathBuf {
-    if may_belong_to(shared, name) {
-        return shared.to_owned();
-    }
     let mut own = shared.as_os_str().to_owned();
     own.push(format!("-{}", name.replace('/', "_")));
     own.into()
@@ -266,8 +287,10 @@ mod tests {
     fn a_node_with_peers_keeps_the_directory_that_an_earlier_release_gave_it() {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/e919b45/single");
         let used = fixtures.join("n1");
-        assert_eq!(own_directory(&used, "n1"), used);
-        assert_eq!(own_directory(&used, "a/b"), fixtures.join("n1-a_b"));
+        let config = Config { data_dir: used.clone(), ..Config::default() };
+        let modes = ModeSettings { peers: Some(Vec::new()), ..ModeSettings::default() };
+        assert_eq!(modes.default_directory(&config, "n1"), used);
+        assert_eq!(modes.default_directory(&config, "a/b"), fixtures.join("n1-a_b"));
     }
 
     #[test]

@@ -63,6 +63,7 @@ pub(crate) struct Settings {
     /// Seed node, with its cluster port; may be repeated or comma-separated
     #[arg(long, value_name = "HOST:CLUSTER_PORT", value_delimiter = ',')]
     #[arg(env = "PEERAGE_SEED", hide_env_values = true)]
+    #[arg(aliases = ["seeds", "join"], num_args = 1..)]
     seed: Option<Vec<String>>,
     /// Data directory [default: peerage-data, or peerage-data-NAME with --peers]
     #[arg(long, value_name = "DIR", env = "PEERAGE_DATA_DIR", hide_env_values = true)]
@@ -214,13 +215,9 @@ impl Settings {
             redis_mode: self.cluster.redis_mode.or(requested.redis_mode),
         };
         let modes = self.modes.over(modes);
+        config.seeds = super::seeds::parse(&config.seeds).map_err(Failure::Usage)?;
         modes.apply(&mut config, &mut extras, &requested)?;
-        match config.seeds.iter().find(|seed| !is_address(seed)) {
-            None => Ok(Loaded { config, extras, requested, modes, logs }),
-            Some(seed) => Err(Failure::Usage(format!(
-                "invalid seed {seed:?}; expected HOST:CLUSTER_PORT, such as 127.0.0.1:7379"
-            ))),
-        }
+        Ok(Loaded { config, extras, requested, modes, logs })
     }
 
     /// The settings that SIGHUP reloads, each with whether a flag or a variable overrides the file.
@@ -290,12 +287,6 @@ pub(crate) fn complete(config: &mut Config, extras: &mut Extras) -> Result<(), F
         *path = home::expand(path).map_err(Failure::Usage)?;
     }
     Ok(())
-}
-
-/// Whether `text` has the form HOST:PORT. Reachability is not checked here.
-fn is_address(text: &str) -> bool {
-    let parts = text.rsplit_once(':');
-    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
 pub(crate) fn read_file(path: &Path) -> Result<String, Failure> {
@@ -442,7 +433,7 @@ mod tests {
     fn a_seed_has_a_host_and_a_port() {
         let load = |line: &str| settings(line).load().map(|loaded| loaded.config.seeds);
         assert_eq!(load("--seed [::1]:7379").unwrap(), ["[::1]:7379"]);
-        for wrong in ["here", ":7379", "here:0", "here:70000"] {
+        for wrong in ["7379", ":7379", "here:0", "here:70000"] {
             let failure = load(&format!("--seed {wrong}")).unwrap_err();
             assert_eq!(failure.code(), 2);
             assert!(failure.to_string().contains("invalid seed"), "{failure}");
