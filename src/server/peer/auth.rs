@@ -164,8 +164,11 @@ impl Closed {
         Self { reason: format!("peer rejected: {why}"), refusal: Some(no_proof()) }
     }
 
+    /// The sender has proven nothing, so the control plane must not act on any other code.
     fn refused(refusal: Refusal) -> Self {
-        Self { reason: refusal.to_string(), refusal: Some(refusal) }
+        let reason = refusal.to_string();
+        let is_about_secret = [CODE_NO_PROOF, CODE_NO_SECRET].contains(&refusal.code.as_str());
+        Self { reason, refusal: Some(if is_about_secret { refusal } else { no_proof() }) }
     }
 }
 
