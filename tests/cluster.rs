@@ -117,15 +117,15 @@ fn two_pairs_become_two_clusters_and_a_node_that_names_both_refuses_with_both_id
 }
 
 #[test]
-fn a_node_without_seeds_is_a_cluster_of_one_and_one_that_names_only_itself_is_refused() {
+fn a_node_without_seeds_is_a_cluster_of_one_and_one_that_names_only_itself_waits() {
     let mut alone = Node::new("n1");
     alone.start();
     alone.wait_ready();
     assert_eq!(members(&alone.status()).len(), 1);
     let mut selfish = Node::new("n2");
     selfish.seed(selfish.cluster_port);
-    let printed = selfish.start_and_fail();
-    assert!(printed.contains("seed_is_self"), "{printed}");
+    selfish.start();
+    wait_for("the advice", || selfish.printed().contains("--bootstrap-expect 1").then_some(()));
     // A node may list itself next to another seed, so that all nodes can share one seed list.
     let mut pair = Node::several(2);
     let ports: Vec<u16> = pair.iter().map(|node| node.cluster_port).collect();

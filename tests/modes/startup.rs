@@ -51,9 +51,9 @@ fn every_node_reports_its_role_the_term_and_the_primary() {
 }
 
 #[test]
-fn requests_wait_for_the_bootstrap_in_order_or_until_their_timeout() {
+fn requests_wait_for_a_majority_of_the_peers_in_order_or_until_their_timeout() {
     let mut nodes = members(3, &[]);
-    nodes[..2].iter_mut().for_each(Node::start);
+    nodes[0].start();
     let mut client = wait_for("n1 to listen", || Json::try_open(nodes[0].port));
     let impatient = client.call(&json!({"cmd": "SET", "key": "k", "value": 0, "timeout_ms": 50}));
     assert_eq!(
@@ -71,11 +71,14 @@ fn requests_wait_for_the_bootstrap_in_order_or_until_their_timeout() {
         replies.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
     let values: Vec<_> = replies.iter().map(|reply| &reply["value"]).collect();
     assert_eq!(values, [&json!(1), &json!(2), &json!("2")], "{replies:?}");
+    // A majority was enough, and the late peer gets a copy.
+    nodes[1].start();
+    wait_for("three copies", || (nodes[0].status()["copies"] == 3).then_some(()));
 }
 
 #[test]
 fn two_nodes_with_primary_form_no_cluster_until_one_is_restarted_without_it() {
-    let mut nodes = members(3, &[]);
+    let mut nodes = members(2, &[]);
     let config = nodes[1].data.with_extension("toml");
     std::fs::write(&config, "primary = true").unwrap();
     nodes[1].options(&["--config", config.to_str().unwrap()]);
@@ -90,7 +93,7 @@ fn two_nodes_with_primary_form_no_cluster_until_one_is_restarted_without_it() {
 fn peer_lists_that_disagree_form_no_cluster() {
     let mut nodes = Node::several(3);
     let [n1, n2, n3] = [0, 1, 2].map(|index| peer(&nodes[index]));
-    let lists = [format!("{n2},{n3}"), n1.clone(), format!("{n1},{n2}")];
+    let lists = [format!("{n2},{n3}"), n1.clone(), n1];
     for (node, list) in nodes.iter_mut().zip(lists) {
         node.options(&MODE);
         node.options(&["--peers", &list]);

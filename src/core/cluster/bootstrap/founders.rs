@@ -3,7 +3,7 @@
 //! A set of nodes may bootstrap when it is *closed* (it contains every seed of each of them) and
 //! all of them can reach one another. The largest closed set is taken, so a node that is no other
 //! node's seed is still a founder if it is there in time; otherwise it joins later. A set is not
-//! closed while a seed does not answer, so no seed is left out. Source: ours.
+//! closed while a seed does not answer, so only `seeds.rs` can leave one out.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -58,6 +58,16 @@ impl Intents {
         names.len() == nodes.len() && names.into_iter().eq(&self.of(cx, cx.me).members)
     }
 
+    /// Whether this node and those of `peers` that share its list are a majority of the listed
+    /// members of a primary-secondary cluster.
+    pub(crate) fn is_majority(&self, cx: &Context, peers: impl Iterator<Item = NodeId>) -> bool {
+        let Intent { mode, members, .. } = self.of(cx, cx.me);
+        let agreeing = peers.chain([cx.me]).filter(|&node| self.of(cx, node).members == members);
+        let names: BTreeSet<&str> = agreeing.map(|node| name_of(cx, node)).collect();
+        let present = members.iter().filter(|name| names.contains(name.as_str())).count();
+        mode == Mode::PrimarySecondary && present > members.len() / 2
+    }
+
     /// Tells another node how this one was started, if it was given a mode.
     pub(crate) fn send_own(&self, cx: &mut Context, node: NodeId) {
         if cx.options.mode.is_some() && cx.highest_level_of(node) >= Some(LEVEL_2) {
@@ -133,7 +143,10 @@ pub(crate) fn check_mode(cx: &mut Context) {
         && wanted != layout.mode()
         && cx.refused.is_none()
     {
-        cx.refuse(mode_differs(wanted, "the cluster of its data directory", layout));
+        let mut refusal = mode_differs(wanted, "the cluster of its data directory", layout);
+        refusal.text += ". To join or form another cluster, use a new --data-dir; this one keeps \
+                         its data";
+        cx.refuse(refusal);
     }
 }
 

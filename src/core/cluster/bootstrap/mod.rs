@@ -1,8 +1,9 @@
 //! Seed discovery: an unjoined node contacts its seeds, then either bootstraps a cluster with other
 //! such nodes or joins an existing one.
 //!
-//! A node that has accepted a bootstrap is bound to it, and one that has asked to join is bound to
-//! that cluster. Both survive restarts, so no node ever belongs to two clusters.
+//! A node that has accepted a bootstrap is bound to it for as long as it can succeed, and one that
+//! has asked to join is bound to that cluster. Both survive restarts, so no node ever belongs to
+//! two clusters.
 
 pub(super) mod founders;
 pub(super) mod intent;
@@ -17,9 +18,7 @@ use crate::causality::NodeId;
 use crate::cluster::layout::consensus::Consensus;
 use crate::cluster::membership::links::Peer;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
-use crate::cluster::message::{
-    BootstrapInfo, CODE_NAME_TAKEN, CODE_OTHER_CLUSTER, CODE_SEED_IS_SELF, Neighbor, Seed,
-};
+use crate::cluster::message::{BootstrapInfo, CODE_NAME_TAKEN, CODE_OTHER_CLUSTER, Neighbor, Seed};
 use crate::cluster::ring::join_request;
 use crate::cluster::{ClusterId, Context, Layout, Message, Refusal, Settings};
 use crate::limits;
@@ -102,7 +101,7 @@ impl Bootstrap {
 
     /// Whether this node consents to a new bootstrap of `members`.
     pub(crate) fn consents(&mut self, cx: &Context, members: &BTreeSet<NodeId>) -> bool {
-        founders::admits(&self.seeds.required(cx), members)
+        founders::admits(&self.seeds.required(cx, &self.intents), members)
             && self.seeds.obstacle(cx, &self.intents, members).is_none()
     }
 
@@ -177,20 +176,9 @@ impl Bootstrap {
             return;
         }
         self.next_poll = cx.now.mono.plus_ms(POLL_INTERVAL_MS);
-        let bound = consensus.acceptor().accepted.is_some();
-        let seeds = self.seeds.required(cx);
+        let bound = self.join_target.is_none() && has_open_bootstrap(cx, consensus);
+        let seeds = self.seeds.all(cx);
         self.seeds.record_existing_cluster(cx);
-        let is_own_seed = !seeds.is_empty() && seeds.iter().all(|seed| seed.node == Some(cx.me));
-        if !bound && is_own_seed && !self.seeds.expects_other_nodes(cx) {
-            let text = format!(
-                "every seed of {} ({}) is this node itself; use another node as a seed, or start \
-                 without seeds to bootstrap a single-node cluster",
-                cx.settings.name,
-                cx.settings.seeds.join(", ")
-            );
-            cx.refuse(Refusal::new(CODE_SEED_IS_SELF, text));
-            return;
-        }
         let text = if bound {
             self.try_bootstrap(cx, consensus)
         } else {
@@ -204,7 +192,8 @@ impl Bootstrap {
                 }
                 Ok(None) => match self.join_target {
                     Some(cluster) => format!(
-                        "asked to join cluster {cluster}; no member has answered yet at {}",
+                        "asked to join cluster {cluster}; no member has answered yet at {}. To \
+                         join another cluster, start with a new --data-dir",
                         cx.settings.seeds.join(", ")
                     ),
                     None => self.try_bootstrap(cx, consensus),
@@ -454,11 +443,20 @@ impl Bootstrap {
             cx.links.iter().filter(|(_, peer)| peer.cluster.is_none() && peer.is_reachable());
         let claim = consensus.acceptor().accepted.as_ref();
         BootstrapInfo {
-            seeds: self.seeds.required(cx),
+            seeds: self.seeds.required(cx, &self.intents),
             neighbors: linked.map(neighbor).collect(),
             claim: claim.map(|(ballot, layout)| (*ballot, layout.roles.keys().copied().collect())),
         }
     }
+}
+
+/// Whether this node has accepted a bootstrap that may still be decided. That takes every founder,
+/// so it cannot happen once one of them belongs to another cluster.
+fn has_open_bootstrap(cx: &Context, consensus: &Consensus) -> bool {
+    consensus.acceptor().accepted.as_ref().is_some_and(|(_, layout)| {
+        let mut clusters = layout.roles.keys().filter_map(|&node| cx.links.peer(node)?.cluster);
+        clusters.all(|cluster| cluster == layout.cluster)
+    })
 }
 
 /// For how many milliseconds `members` has been the remembered set. It replaces any other.

@@ -8,6 +8,9 @@
 //! node answers. An empty node with seeds first listens for two seconds, and does not bootstrap if
 //! a member of an existing cluster connects to it. It cannot know of members that are down or cut
 //! off all that time; `allow_bootstrap = false` covers that case.
+//!
+//! With a peer list, a primary-secondary cluster needs only a majority of the list, and the others
+//! join later. Any two majorities share a node, and no node bootstraps twice (`layout/paxos.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,8 +89,27 @@ impl Seeds {
         addrs.map(String::as_str)
     }
 
-    /// The seeds that a bootstrap must include, and who answers at each.
-    pub(crate) fn required(&self, cx: &Context) -> Vec<Seed> {
+    /// The seeds that a bootstrap must include.
+    pub(crate) fn required(&self, cx: &Context, intents: &Intents) -> Vec<Seed> {
+        let mut seeds = self.all(cx);
+        let running = |seed: &Seed| seed.node.filter(|&node| cx.is_up(node));
+        let has_only_peers = cx.settings.seeds.len() == cx.options.peer_names.len();
+        if has_only_peers
+            && !self.is_listening(cx)
+            && intents.is_majority(cx, seeds.iter().filter_map(running))
+        {
+            seeds.retain(|seed| running(seed).is_some());
+        }
+        seeds
+    }
+
+    /// Whether this node still gives others time to dial it after its start.
+    fn is_listening(&self, cx: &Context) -> bool {
+        cx.now.mono < self.started.plus_ms(cx.options.bootstrap_delay_ms)
+    }
+
+    /// The seeds, and who answers at each.
+    pub(crate) fn all(&self, cx: &Context) -> Vec<Seed> {
         let seed = |addr: &String| Seed { addr: addr.clone(), node: self.node_at(cx, addr) };
         let mut seeds = Vec::new();
         for given in cx.settings.seeds.iter().map(seed) {
@@ -106,11 +128,6 @@ impl Seeds {
             seeds.extend(all.into_iter().filter(|s| used.is_empty() || used.contains(&is_ipv6(s))));
         }
         seeds
-    }
-
-    /// Whether a node whose seeds are all itself has a reason to wait instead of giving up.
-    pub(crate) fn expects_other_nodes(&self, cx: &Context) -> bool {
-        !self.resolved.is_empty() || cx.options.bootstrap_expect.is_some() || cx.options.replace
     }
 
     /// Records a link to a member of any cluster. The member may go down, but its cluster exists.
@@ -151,13 +168,11 @@ impl Seeds {
             ))
         } else if members.len() < needed {
             Some(format!(
-                "bootstrap needs another node: so far {} resolves only to this one; use \
-                 --bootstrap-expect 1 to bootstrap alone",
+                "bootstrap needs another node: so far {} resolves only to this one; start another \
+                 with the same --seed, or use --bootstrap-expect 1 to bootstrap alone",
                 cx.settings.seeds.join(", ")
             ))
-        } else if cx.now.mono < self.started.plus_ms(cx.options.bootstrap_delay_ms)
-            && !intents.is_peer_list(cx, members)
-        {
+        } else if self.is_listening(cx) && !intents.is_peer_list(cx, members) {
             Some(String::from("listening for members of an existing cluster before bootstrapping"))
         } else {
             intents.conflict(cx, members)

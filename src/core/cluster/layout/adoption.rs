@@ -113,7 +113,7 @@ impl Cluster {
         }
         let accepted =
             self.consensus.acceptor().accepted.as_ref().map(|(_, layout)| layout.cluster);
-        let bound = accepted.or(self.bootstrap.join_target());
+        let bound = self.bootstrap.join_target().or(accepted);
         if let Some(other) = bound.filter(|&bound| bound != newest.cluster) {
             let text = format!(
                 "cluster {} lists this node as a member, but its data directory belongs to \

@@ -154,19 +154,21 @@ fn a_node_without_seeds_is_a_cluster_of_one_at_once_and_again_after_a_restart() 
 }
 
 #[test]
-fn a_seed_that_is_the_node_itself_is_refused_by_text_and_by_handshake() {
-    let mut alone = world(1, &[vec![0]]);
-    alone.start(0);
-    alone.run_ms(100);
-    let Phase::Refused(text) = &alone.view(0).phase else { panic!("{}", alone.describe()) };
-    assert!(text.starts_with("seed_is_self"), "{text}");
+fn a_node_that_is_the_only_seed_of_all_waits_for_another() {
     // A seed that is the node's own alias is detected by dialling it.
-    let mut alone = world(1, &[vec![]]);
-    alone.nodes[0].settings.seeds = vec![format!("{ALIAS}{}", addr(0))];
-    alone.start(0);
-    alone.run_ms(1_000);
-    let Phase::Refused(text) = &alone.view(0).phase else { panic!("{}", alone.describe()) };
-    assert!(text.starts_with("seed_is_self"), "{text}");
+    for seed in [addr(0), format!("{ALIAS}{}", addr(0))] {
+        for order in orders(3) {
+            let mut world = world(1, &[vec![], vec![], vec![]]);
+            for (turn, &node) in order.iter().enumerate() {
+                world.nodes[node].settings.seeds = vec![seed.clone()];
+                world.start(node);
+                world.run_ms(5_000);
+                assert!(turn > 0 || world.clusters() == 0, "{}", world.describe());
+            }
+            assert!((0..3).all(|node| world.is_up(node)), "{}", world.describe());
+            world.assert_converged();
+        }
+    }
     // Among other seeds, the node's own address is accepted.
     check_single_cluster(&[vec![0, 1], vec![1, 0]], &[0, 1], 0);
 }
