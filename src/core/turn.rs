@@ -21,8 +21,8 @@ use smallvec::SmallVec;
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Replication, Reply, WriteContext};
 use crate::causality::{Entry, NodeId};
-use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
+use crate::cluster::{RefusedRequests, RoundTrips};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -282,6 +282,11 @@ impl Worker {
     /// Counts memory that the queues to other nodes take against the caches of this store.
     pub fn set_link_memory(&mut self, bytes: usize) {
         self.store.budget.links = bytes;
+    }
+
+    /// Makes the shard of a stray node refuse requests.
+    pub fn refuse(&mut self, requests: RefusedRequests) {
+        self.shard.refuse(requests);
     }
 
     /// Tells the shard which members report a full disk or full memory.

@@ -36,6 +36,8 @@ const LOOK_MS_MAX: u64 = 1_000;
 pub(crate) struct Health {
     shards: Vec<ShardHealth>,
     disk_busy: Watchdog,
+    /// Whether a shard has told the control plane that the node is not empty.
+    pub(crate) has_data: AtomicBool,
     /// Whether the log has warned that memory is filling. The lock keeps log lines in order.
     has_warned: Mutex<bool>,
 }
@@ -65,7 +67,12 @@ struct Watchdog {
 impl Health {
     pub(super) fn new(shards: u16) -> Self {
         let shards = (0..shards).map(|_| ShardHealth::default()).collect();
-        Self { shards, disk_busy: Watchdog::default(), has_warned: Mutex::new(false) }
+        Self {
+            shards,
+            disk_busy: Watchdog::default(),
+            has_data: AtomicBool::new(false),
+            has_warned: Mutex::new(false),
+        }
     }
 
     /// A shard's thread runs.

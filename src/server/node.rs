@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use peerage_core::api::{Mode, Replication, Tokens};
-use peerage_core::causality::NodeId;
+use peerage_core::causality::{NodeId, PartitionClock};
 use peerage_core::cluster::{
     Cluster, ClusterExt, GOSSIP_MS_DEFAULT, Phase, RollbackStatus, SITE_DEFAULT, Secret, Settings,
     View, check_site_name, qualified_zone, split_zone,
@@ -373,6 +373,8 @@ pub impl Node {
         let cluster =
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
         let mut cluster = cluster.with_options(extras.cluster.clone());
+        let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
+        cluster.set_empty(clocks.all(PartitionClock::is_empty));
         for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             cluster.set_seed_addresses(name, Vec::new());
         }

@@ -10,4 +10,5 @@ mod operator;
 mod ring;
 mod seeds;
 mod sites;
+mod strays;
 mod tools;

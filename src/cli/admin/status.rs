@@ -171,6 +171,8 @@ pub(crate) fn show_status(
                     None => format!("replication factor {}", number("replicas")),
                 }
             ),
+            // The summary gives the remedy.
+            "unborn" if number("epoch") > 0 => format!("{} is in the wrong cluster", words("node")),
             phase => format!("{} is {phase}: {}", words("node"), words("detail")),
         };
         let summary = answer.text("summary").map_or_else(String::new, |text| text + "\n");

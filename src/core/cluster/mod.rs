@@ -51,11 +51,12 @@ pub use membership::round_trips::RoundTrips;
 pub use membership::secret::{
     AuthError, AuthMessage, Claim, Exchange, Next, Nonce, Proof, SECRET_BYTES, Secret,
 };
+pub use membership::stray::RefusedRequests;
 pub use message::{Hello, Message, Refusal};
 pub use options::Options;
 pub use ring::{LayoutAdviceExt, LayoutRingExt};
 pub use shell::ClusterExt;
-pub use view::{Health, Member, Phase, RollbackStatus, View};
+pub use view::{Health, Member, Phase, RollbackStatus, View, ViewExt};
 
 // The released names.
 #[doc(hidden)]
@@ -298,6 +299,7 @@ impl Cluster {
             self.on_message(self.cx.me, message);
         }
         self.clocks.on_tick(&mut self.cx);
+        self.handshakes.stray.on_tick(&mut self.cx);
         if self.cx.changed {
             self.publish();
         }
@@ -322,6 +324,7 @@ impl Cluster {
             self.gossip.deadline(cx),
             self.detector.deadline(cx),
             self.clocks.deadline(cx),
+            self.handshakes.stray.deadline(),
         ]
         .into_iter()
         .flatten()
@@ -405,7 +408,7 @@ impl Cluster {
 
     /// Acts on a change of the layout, the links or this node's state.
     fn publish(&mut self) {
-        let Self { cx, bootstrap, rollback, gossip, detector, publisher, .. } = self;
+        let Self { cx, handshakes, bootstrap, rollback, gossip, detector, publisher, .. } = self;
         bootstrap::intent::check_mode(cx);
         membership::site_checks::check_own_site(cx);
         cx.changed = false;
@@ -414,7 +417,7 @@ impl Cluster {
         gossip.store_addresses(cx);
         bootstrap.seeds.log_problems(cx);
         detector.update_unreachable(cx, &gossip.facts);
-        publisher.publish(cx, bootstrap, rollback, gossip, detector);
-        publisher.dial(cx, bootstrap, gossip);
+        publisher.publish(cx, bootstrap, &handshakes.stray, rollback, gossip, detector);
+        publisher.dial(cx, bootstrap, &handshakes.stray, gossip);
     }
 }

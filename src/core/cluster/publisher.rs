@@ -7,6 +7,7 @@ use super::bootstrap::Bootstrap;
 use super::membership::failure::detector::FailureDetector;
 use super::membership::gossip::Gossip;
 use super::membership::rollback::RollbackDetector;
+use super::membership::stray::StrayDetector;
 use super::{Context, Health, Hello, Member, Phase, View};
 use crate::causality::{Actor, NodeId};
 use crate::ordering::CollectMap;
@@ -27,6 +28,7 @@ impl Publisher {
         &mut self,
         cx: &mut Context,
         bootstrap: &Bootstrap,
+        stray: &StrayDetector,
         rollback: &RollbackDetector,
         gossip: &Gossip,
         detector: &FailureDetector,
@@ -34,7 +36,7 @@ impl Publisher {
         let link = cx.chain.durable(&cx.journal);
         let phase = match (&cx.refused, link) {
             (Some(refusal), _) => Phase::Refused(refusal.to_string()),
-            (None, Some(_)) => Phase::Member,
+            (None, Some(_)) => stray.remedy(cx).map_or(Phase::Member, Phase::Unborn),
             (None, None) => Phase::Unborn(bootstrap.status(cx)),
         };
         let durable = cx.may_send_hello() || planted(Bug::EpochNotDurable);
@@ -123,7 +125,13 @@ impl Publisher {
 
     /// Publishes the addresses to keep links to: the seeds and every known node. Nothing is dialled
     /// until the epoch of this start is durable.
-    pub(crate) fn dial(&mut self, cx: &mut Context, bootstrap: &Bootstrap, gossip: &Gossip) {
+    pub(crate) fn dial(
+        &mut self,
+        cx: &mut Context,
+        bootstrap: &Bootstrap,
+        stray: &StrayDetector,
+        gossip: &Gossip,
+    ) {
         if !cx.may_send_hello() {
             return;
         }
@@ -143,6 +151,7 @@ impl Publisher {
                 }
             }
         }
+        addrs.extend(stray.addrs_to_dial());
         addrs.remove(cx.settings.cluster_addr.as_str());
         if cx.stopping {
             addrs.clear();

@@ -3,7 +3,7 @@
 use super::membership::versions::check_protocol;
 use super::message::{Ballot, WalPosition};
 use super::ring::{Command, Plan, RingView, Room, ShardReport, Status};
-use super::{ClockReport, Cluster, Hello, Refusal};
+use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
 use crate::time::{ClockCheck, ClockRange, Mono};
@@ -109,6 +109,16 @@ pub impl Cluster {
     /// The seed addresses at which no node has answered.
     fn silent_seeds(&self) -> Vec<String> {
         self.bootstrap.seeds.silent(&self.cx)
+    }
+
+    /// Says whether the node has never stored a write. Without this call it counts as having data.
+    fn set_empty(&mut self, is_empty: bool) {
+        self.handshakes.stray.set_empty(&mut self.cx, is_empty);
+    }
+
+    /// What the shards must refuse, if the node is a stray. It changes only with the view.
+    fn refused_requests(&self) -> Option<RefusedRequests> {
+        self.handshakes.stray.refused_requests()
     }
 
     /// Queues a bucket change that may have search settings. The next step proposes it.

@@ -30,6 +30,7 @@ pub struct View {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The node is bootstrapping or joining a cluster; the text says what it is waiting for.
+    /// With a layout, the node has formed a cluster by mistake, and the text gives the remedy.
     Unborn(String),
     /// The node is a member of the layout's cluster.
     Member,
@@ -106,6 +107,15 @@ impl RollbackStatus {
                  finishes",
             ),
         }
+    }
+}
+
+#[easy_ext::ext(ViewExt)]
+pub impl View {
+    /// What to do about this node, if it has formed a cluster although it belongs to another.
+    fn stray_remedy(&self) -> Option<&str> {
+        let Phase::Unborn(text) = &self.phase else { return None };
+        self.layout.is_some().then_some(text)
     }
 }
 

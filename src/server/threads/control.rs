@@ -87,6 +87,8 @@ pub(crate) enum ControlMail {
     Digests(Vec<(PartitionId, u64)>),
     /// Every record of the WAL up to this number is on stable storage.
     Stored(u64),
+    /// A shard has stored a write.
+    HasData,
     /// A shard has rebuilt its partitions after data loss.
     Rebuilt(ShardId, u32),
     /// A client's bucket change, with its timeout in milliseconds.
@@ -248,6 +250,7 @@ async fn read_mail(control: Rc<Control>) {
                 ControlMail::Durable(upto) => control.on_durable(upto),
                 ControlMail::Digests(digests) => control.step(Input::Digests(digests)),
                 ControlMail::Stored(records) => control.step(Input::Stored { records }),
+                ControlMail::HasData => control.update(|cluster| cluster.set_empty(false)),
                 ControlMail::Rebuilt(shard, since) => {
                     control.step(Input::Rebuilt { shard: shard.0, since });
                 }
@@ -459,8 +462,12 @@ impl Control {
             if let Phase::Refused(text) = &view.phase {
                 self.end(text);
             }
+            let refused = self.cluster.borrow().refused_requests();
             for mailbox in &self.shared.shards {
                 mailbox.post(Mail::View(Arc::clone(&view)), 0);
+                if let Some(requests) = refused {
+                    mailbox.post(Mail::Refuse(requests), 0);
+                }
             }
             self.shared.set_view(view);
         }

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 use peerage_core::api::Request;
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{RoundTrips, View};
+use peerage_core::cluster::{RefusedRequests, RoundTrips, View};
 use peerage_core::hash::PartitionId;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX, TURN_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
@@ -77,6 +77,8 @@ pub(crate) enum Mail {
     Sick(BTreeSet<NodeId>),
     /// The members whose disk or memory is full.
     Full(BTreeSet<NodeId>),
+    /// The node has formed its cluster by mistake.
+    Refuse(RefusedRequests),
     /// The settings were reloaded.
     Limits(WorkerLimits),
     /// The node is stopping. The shard drops the sender once it has handed its logs over.
@@ -328,6 +330,9 @@ impl Shell {
         shared.health.on_alive(self.id, now.mono);
         let status = worker.review(now);
         shared.health.set_status(self.id, &status);
+        if status.has_data && !shared.health.has_data.swap(true, Ordering::Relaxed) {
+            shared.control.post(ControlMail::HasData, 0);
+        }
         if status.has_database_0 {
             Discovery::of(&shared.stats.gauges).own.leader = status.database_0_leader;
         }
@@ -400,6 +405,7 @@ impl Shell {
             Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
             Mail::Sick(nodes) => self.inbox.borrow_mut().push_back(Input::Sick(nodes)),
             Mail::Full(nodes) => worker.set_full_members(nodes),
+            Mail::Refuse(requests) => worker.refuse(requests),
             Mail::Limits(limits) => {
                 worker.set_limits(limits);
                 self.kept_part.set(self.shared.memory.pressure_part());

@@ -130,7 +130,7 @@ impl RingState {
 
     /// What is left to wait for until the ring is settled with at least this many living owners.
     pub(crate) fn pending(&self, owners: u64) -> Vec<String> {
-        if self.feature_level.is_none() {
+        if self.feature_level.is_none() || self.detail.is_some() {
             return vec![format!("waiting: {}", self.detail.as_deref().unwrap_or("starting"))];
         }
         let mut lines = self.activity();

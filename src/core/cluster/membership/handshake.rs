@@ -1,6 +1,7 @@
 //! The peer handshake: the admission checks, and the handling of refusals.
 
 use super::rollback::RollbackDetector;
+use super::stray::StrayDetector;
 use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::message::{
     CODE_BAD_HELLO, CODE_IDENTITY_CLONED, CODE_IDENTITY_IN_USE, CODE_OTHER_CLUSTER,
@@ -25,11 +26,12 @@ pub(crate) struct Handshakes {
     started_as: u32,
     /// When a peer first reported a clone of this node.
     cloned_since: Option<Mono>,
+    pub(crate) stray: StrayDetector,
 }
 
 impl Handshakes {
     pub(crate) fn new(started_as: u32) -> Self {
-        Self { started_as, cloned_since: None }
+        Self { started_as, cloned_since: None, stray: StrayDetector::default() }
     }
 
     /// Checks whether to accept the node that sent `hello`. On refusal, the peer is told why and
@@ -55,19 +57,7 @@ impl Handshakes {
             let was_first = hello.generation < peer.hello.generation;
             return Err(if was_first { in_use(&peer.hello) } else { cloned(&peer.hello, hello) });
         }
-        let mine = cx.chain.newest().map(|link| link.layout.cluster);
-        match (mine, hello.cluster) {
-            (Some(mine), Some(theirs)) if mine != theirs => Err(Refusal::new(
-                CODE_OTHER_CLUSTER,
-                format!(
-                    "{} belongs to cluster {mine}, but {} to cluster {theirs}; all seeds must be \
-                     in the same cluster. A member that lost its data and started a cluster of its \
-                     own needs an empty data directory and --replace",
-                    cx.settings.name, hello.name
-                ),
-            )),
-            (Some(_) | None, _) => Ok(()),
-        }
+        self.stray.admit(cx, hello)
     }
 
     fn refuse_own_identity(&self, cx: &Context, hello: &Hello) -> Refusal {
@@ -84,7 +74,7 @@ impl Handshakes {
 
     /// Handles this node's refusal of another.
     pub(crate) fn on_not_admitted(
-        &self,
+        &mut self,
         cx: &mut Context,
         bootstrap: &mut Bootstrap,
         hello: &Hello,
@@ -98,6 +88,8 @@ impl Handshakes {
             if refusal.code == CODE_IDENTITY_IN_USE {
                 // The original process is alive, so the current link belongs to a clone.
                 cx.out.reset.push(hello.node);
+            } else if refusal.code == CODE_OTHER_CLUSTER {
+                self.stray.on_call(cx, hello);
             }
             cx.warn_once(&refusal);
             return;
@@ -128,6 +120,9 @@ impl Handshakes {
         if refusal.code == CODE_SEED_IS_SELF {
             bootstrap.on_own_addr(cx, dialed);
             return;
+        }
+        if let Some(addr) = dialed.filter(|_| refusal.code == CODE_OTHER_CLUSTER) {
+            self.stray.on_refused(cx, &bootstrap.seeds, &addr, &refusal.text);
         }
         if refusal.code != CODE_IDENTITY_CLONED {
             cx.warn_once(&refusal);

@@ -1,5 +1,5 @@
 //! What a node knows about itself and the other members: identity, handshakes, gossip, failure
-//! detection, joins, clock comparison and rollback detection.
+//! detection, joins, clock comparison, and the detection of rollbacks and strays.
 
 pub(super) mod clocks;
 pub(super) mod facts;
@@ -13,5 +13,6 @@ pub(super) mod rollback;
 pub(super) mod round_trips;
 pub(super) mod secret;
 pub(super) mod site_checks;
+pub(super) mod stray;
 pub(super) mod versions;
 pub(super) mod witnesses;

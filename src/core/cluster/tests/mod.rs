@@ -7,12 +7,14 @@ mod gossip;
 mod layout;
 mod membership;
 mod paxos;
+mod peer_lists;
 mod placement;
 mod ring;
 mod rollback;
 mod room;
 mod seeds;
 mod sites;
+mod strays;
 mod world;
 
 use std::collections::BTreeMap;

@@ -58,6 +58,7 @@ impl Shard {
         self.shared.clocks.advance(now);
         layout.has_level_3()
             && !view.has_primary()
+            && view.refused.is_none()
             && !self.features.bootstrap.is_awaited
             && self.features.evictor.is_off(view)
             && (layout.buckets.has(bucket) || databases().contains(&bucket))

@@ -18,8 +18,8 @@ use rand::{RngExt, SeedableRng};
 
 use crate::api::Replication;
 use crate::causality::{NodeId, PartitionClock};
-use crate::cluster::RoundTrips;
 use crate::cluster::ring::ShardReport;
+use crate::cluster::{RefusedRequests, RoundTrips};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CATCH_UP_SEGMENT_SHARE, FORWARDED_DEDUP_MAX, REQUESTS_REMEMBERED, SHARDS_MAX};
 use crate::prefetch;
@@ -321,6 +321,10 @@ impl Shard {
             + self.features.hints.memory_bytes();
         let queued = self.features.disk_queue.memory_bytes();
         MemoryUse { schedule: self.shared.partitions.expiring.memory_bytes(), remembered, queued }
+    }
+
+    pub(crate) fn refuse(&mut self, requests: RefusedRequests) {
+        self.shared.view.refused = Some(requests);
     }
 
     pub(crate) fn set_full_members(&mut self, nodes: BTreeSet<NodeId>) {

@@ -7,6 +7,7 @@ use crate::api::{
     Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket,
 };
 use crate::causality::NodeId;
+use crate::cluster::RefusedRequests;
 use crate::hash::{BucketId, PartitionId};
 use crate::limits::TIMEOUT_MS_MAX;
 use crate::redis::{Evaluated, Refusal, Value};
@@ -39,6 +40,10 @@ impl Features {
         request.left_ms = request.left_ms.min(TIMEOUT_MS_MAX);
         if request.left_ms == 0 {
             return cx.fail(Origin::Client(ticket), Fault::TimedOut);
+        }
+        if cx.view.refused.is_some_and(|kind| kind == RefusedRequests::All || request.op.is_write())
+        {
+            return cx.fail(Origin::Client(ticket), cx.view.no_cluster());
         }
         if self.bootstrap.is_awaited {
             return self.bootstrap.wait(cx, ticket, request);

@@ -13,6 +13,8 @@ pub struct ShardStatus {
     /// The conditions that hold for any of its replicas, except those that the ring reports.
     pub(crate) conditions: Vec<Condition>,
     pub(crate) has_stalled_log: bool,
+    /// Whether any of its replicas has ever stored a write.
+    pub has_data: bool,
     /// While a put waits too long for the disk: the newest durable put, and when the wait began.
     pub disk_wait: Option<(Seq, Mono)>,
     /// Whether the first partition of database 0 belongs to this shard.
@@ -36,6 +38,7 @@ impl Shard {
         let only =
             first.filter(|_| layout.is_some_and(|it| it.is_single_partition(BucketId::default())));
         ShardStatus {
+            has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty()),
             has_database_0: first.is_some_and(|id| cx.partitions.belongs_here(id)),
             database_0_leader: only
                 .and_then(|id| self.features.consensus.leader_of(id, cx.view.me())),

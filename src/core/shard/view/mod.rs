@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use crate::api::{Fault, Merge, Mode};
 use crate::causality::{NodeId, Overwrite};
-use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, View};
+use crate::cluster::{
+    Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, RefusedRequests, View,
+};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{Message, Nack, describe_refusal, overloaded};
@@ -38,6 +40,8 @@ pub(crate) struct ShardView {
     pub(crate) sick: BTreeSet<NodeId>,
     /// The members that report a full disk or full memory.
     pub(crate) full: BTreeSet<NodeId>,
+    /// The requests to refuse, because this node has formed its cluster by mistake.
+    pub(crate) refused: Option<RefusedRequests>,
 }
 
 impl ShardView {

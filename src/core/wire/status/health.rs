@@ -7,7 +7,7 @@ use super::failures::Failure;
 use super::outages::{LOG_HAS_STOPPED, outages};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{Layout, LayoutSitesExt, Phase, SiteId, View};
+use crate::cluster::{Layout, LayoutSitesExt, Phase, SiteId, View, ViewExt};
 use crate::ordering::OrderBy;
 use crate::wire::{Condition, Gauges};
 
@@ -32,6 +32,10 @@ pub struct Readiness {
 impl Readiness {
     /// `ring` tells which replicas are being rebuilt. O(partitions * buckets).
     pub fn of(view: &View, gauges: &Gauges, ring: Option<&Status>) -> Self {
+        if let Some(remedy) = view.stray_remedy() {
+            let failure = Failure::of_node("this node belongs to another cluster");
+            return Self { summary: format!("{remedy}."), ..Self::failing(failure, None, None) };
+        }
         let Some(layout) = view.layout.as_deref().filter(|_| view.phase == Phase::Member) else {
             let failure = Failure::of_node("this node is not a member of a cluster");
             return Self::failing(failure, None, None);

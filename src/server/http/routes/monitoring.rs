@@ -8,7 +8,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use peerage_core::api::{Fault, Role};
 use peerage_core::cluster::ring::Status;
-use peerage_core::cluster::{RollbackStatus, View};
+use peerage_core::cluster::{RollbackStatus, View, ViewExt};
 use peerage_core::wire::{Condition, GaugesExt, Readiness};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -35,7 +35,7 @@ pub(super) struct ReadyOptions {
     strict: Option<bool>,
 }
 
-/// Check that the process runs and none of its shards is stuck; 503 if one is
+/// Check that the process runs in the right cluster and no shard is stuck; 503 if not
 #[utoipa::path(get, path = "/health/live", tag = "node",
     responses((status = 200, description = "It runs, if only to replay its log", body = Probe)))]
 pub(super) async fn live(State(app): State<Arc<App>>) -> Result<Json<Probe>, Problem> {
@@ -43,6 +43,9 @@ pub(super) async fn live(State(app): State<Arc<App>>) -> Result<Json<Probe>, Pro
         app.backend.get().map(|it| it.shared.health.conditions(it.shared.clock.mono()));
     if conditions.is_some_and(|conditions| conditions.has(Condition::ShardStuck)) {
         return Err(Problem::refusal("unavailable", "a shard of this node is stuck"));
+    }
+    if app.backend.get().is_some_and(|node| node.shared.view.borrow().stray_remedy().is_some()) {
+        return Err(Problem::refusal("unavailable", "this node belongs to another cluster"));
     }
     Ok(Json(Probe { status: "live" }))
 }
