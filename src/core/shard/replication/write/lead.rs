@@ -24,7 +24,7 @@ use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::{ConvergentWrite, Expiry, Fault, Op, Rejection, Request, RequestId, WriteContext};
 use crate::causality::{Entry, Object, Overwrite};
-use crate::hash::{Key, PartitionId};
+use crate::hash::Key;
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
@@ -164,7 +164,8 @@ fn admit(
         cx.view.check_placement(&request.op)?;
     }
     let (key, _, context) = parts(&request.op);
-    let mut seen = seen(place.partition, owned, context)?;
+    let deletes_losers = || matches!(request.op, Op::Delete { .. }) && !cx.view.keeps_losers(key);
+    let mut seen = seen(owned, context, deletes_losers)?;
     let identity = identity(request);
     let done = cx.requests.earlier_attempt(key.token, identity);
     let adds = done.is_none() && !removes(&request.op, cx.now.unix_ms);
@@ -370,17 +371,25 @@ fn removes(op: &Op, unix_ms: u64) -> bool {
 }
 
 /// Validates a write's context and returns the versions that it covers.
-fn seen(id: PartitionId, owned: &Partition, context: &WriteContext) -> Result<Seen, Fault> {
+fn seen(
+    owned: &Partition,
+    context: &WriteContext,
+    deletes_losers: impl Fn() -> bool,
+) -> Result<Seen, Fault> {
     match context {
         _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
         WriteContext::Known => Ok(Seen::All),
         WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
         WriteContext::Token(token) => {
-            let known = decode(id, token)?;
+            let known = decode(owned.id(), token)?;
             // Such a context would cover future writes, which would then be lost.
             if owned.has_unminted_dots(&known.vector) {
                 let text = String::from("the context token refers to a write that does not exist");
                 return Err(Fault::BadContext { text });
+            }
+            // Deleting only the winner of a plain read would bring back a value that had lost.
+            if known.has_unseen && deletes_losers() {
+                return Ok(Seen::Upto(known.vector));
             }
             Ok(known.into())
         }

@@ -125,6 +125,24 @@ fn the_context_of_a_plain_read_replaces_only_the_winner() {
 }
 
 #[test]
+fn a_delete_after_a_plain_read_takes_the_losers_unless_the_bucket_keeps_them() {
+    for (view, left) in
+        [(Concurrent::Winner, &["eve"][..]), (Concurrent::Siblings, &["ann", "eve"])]
+    {
+        let mut world = with_a_sibling();
+        let bucket =
+            BucketChange { name: "default".into(), view: Some(view), ..BucketChange::default() };
+        Arc::make_mut(&mut world.layout).define(&bucket.into()).unwrap();
+        world.publish();
+        write(&mut world, 0, after(b"", "bob"));
+        let context = WriteContext::Token(plain_context(&read(&mut world)));
+        write(&mut world, 0, after(b"", "eve"));
+        write(&mut world, 1, Request::new(Op::Delete { key: key(), context }));
+        assert_eq!(values(&mut world), left);
+    }
+}
+
+#[test]
 fn with_allow_mult_writes_and_batches_add_siblings_up_to_the_limit() {
     let mut world = with_a_sibling();
     let view = Some(Concurrent::Siblings);
