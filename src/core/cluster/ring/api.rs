@@ -160,7 +160,7 @@ pub struct Status {
     /// Every member.
     pub members: Vec<MemberStatus>,
     /// Whether no change is running or queued, and every member that can be reached has reported
-    /// that it rebuilds nothing and can vote in all its logs.
+    /// that it rebuilds nothing and has caught up.
     pub is_settled: bool,
     /// Every site; none in a cluster without sites.
     #[serde(default)]
@@ -224,7 +224,7 @@ pub struct MemberStatus {
     pub rebuilding: u16,
     /// Partitions that it no longer owns and has not deleted yet, by its last report.
     pub leftover: u16,
-    /// Whether it cannot vote in some log yet, so that no other replica should stop.
+    /// Whether it lacks writes that it missed or cannot vote yet, so no other replica should stop.
     #[serde(default)]
     pub is_catching_up: bool,
     /// Its site.

@@ -59,7 +59,7 @@ pub(crate) enum Obstacle {
     HoldsHints,
     DiskFull,
     MemoryFull,
-    /// It cannot vote in some log yet. Sent only from level 4 on.
+    /// It lacks writes that it missed, or cannot vote in some log. Sent only from level 4 on.
     Behind,
 }
 
@@ -109,7 +109,7 @@ impl Report {
         matches!(self.obstacle, Obstacle::DiskFull | Obstacle::MemoryFull)
     }
 
-    /// Whether the member cannot vote in some log yet. During a ring change a lack of room is
+    /// Whether the member is still catching up. During a ring change a lack of room is
     /// reported in any case, and hides that.
     pub(super) fn is_behind(&self, layout: &Layout) -> bool {
         match self.obstacle {

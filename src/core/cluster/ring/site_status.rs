@@ -17,8 +17,8 @@ impl RingView<'_> {
             u16::try_from(members.iter().filter(|&&node| holds(node)).count()).unwrap_or(u16::MAX)
         };
         let copies = layout.partition_ids().map(|id| {
-            let is_copy = |node: &&NodeId| members.contains(node) && self.is_serving(**node, id);
-            layout.replica_set(id).iter().filter(is_copy).count()
+            let replicas = layout.replica_set(id).iter().filter(|node| members.contains(node));
+            self.copies(layout, id, replicas.copied()).len()
         });
         SiteStatus {
             name: layout.site_name(site).to_owned(),

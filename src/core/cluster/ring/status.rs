@@ -15,10 +15,9 @@ impl RingView<'_> {
     /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
     pub(crate) fn status(&self) -> Option<Status> {
         let layout = self.cx.chain.layout()?;
-        let complete = layout.partition_ids().map(|id| {
-            let replicas = layout.replica_set(id).iter().copied();
-            replicas.filter(|&node| self.is_serving(node, id)).collect()
-        });
+        let complete = layout
+            .partition_ids()
+            .map(|id| self.copies(layout, id, layout.replica_set(id).iter().copied()));
         let (copies, zones) = layout.fewest_copies(complete);
         let mut members: Vec<MemberStatus> =
             layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
@@ -26,11 +25,10 @@ impl RingView<'_> {
         // At feature level 1 the other members send no reports.
         let reports =
             |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
-        let is_whole = |it: &Report| {
-            it.epoch == layout.ring_epoch() && it.rebuilding() == 0 && !it.is_behind(layout)
-        };
+        let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
-        let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole));
+        let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
+            && !members.iter().any(|member| member.is_catching_up);
         let owners = members.iter().filter(|member| member.partitions > 0).count();
         let mut not_serving = BTreeSet::new();
         for id in layout.partition_ids() {
@@ -76,8 +74,7 @@ impl RingView<'_> {
             is_voter: layout.voters.contains(&node),
             partitions: u16::try_from(layout.owned_by(node)).unwrap_or(u16::MAX),
             rebuilding: report.map_or(0, Report::rebuilding),
-            is_catching_up: report
-                .map_or(node == self.cx.me, |it| self.cx.is_up(node) && it.is_behind(layout)),
+            is_catching_up: self.is_catching_up(layout, node),
             leftover: report.map_or(0, |report| report.leftover),
         }
     }

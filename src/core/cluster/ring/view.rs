@@ -58,6 +58,33 @@ impl<'a> RingView<'a> {
         self.is_complete(node, id) && !self.rollback.is_checking_at(node)
     }
 
+    /// Whether a member that answers has yet to report that it has the writes that it missed.
+    pub(super) fn is_catching_up(&self, layout: &Layout, node: NodeId) -> bool {
+        if node == self.cx.me {
+            return self.report_of(node).is_none_or(|report| report.is_behind(layout));
+        }
+        // At feature level 1 the other members send no reports.
+        let is_behind = self.report_of(node).is_some_and(|report| report.is_behind(layout));
+        layout.has_level_2() && self.has_just_started(node) || is_behind && self.cx.is_up(node)
+    }
+
+    /// Those of a partition's `replicas` that count as copies. If all that serve are catching up,
+    /// they count as one, because a report does not say which partitions are behind.
+    pub(super) fn copies(
+        &self,
+        layout: &Layout,
+        id: PartitionId,
+        replicas: impl Iterator<Item = NodeId>,
+    ) -> Vec<NodeId> {
+        let mut copies: Vec<NodeId> = replicas.filter(|&node| self.is_serving(node, id)).collect();
+        let first = copies.first().copied();
+        copies.retain(|&node| !self.is_catching_up(layout, node));
+        if copies.is_empty() {
+            copies.extend(first);
+        }
+        copies
+    }
+
     pub(super) fn health(&self, node: NodeId) -> Health {
         self.detector.health(self.cx, &self.gossip.facts, node)
     }

@@ -187,6 +187,26 @@ fn a_change_names_the_member_that_is_full_or_does_not_report() {
 }
 
 #[test]
+fn a_restarted_member_is_no_copy_until_it_reports_that_it_has_caught_up() {
+    let mut world = bootstrapped(3);
+    settle(&mut world);
+    world.kill(2);
+    world.start(2);
+    for (obstacle, copies) in [(None, 2), (Some(Obstacle::Behind), 2), (Some(Obstacle::None), 3)] {
+        if let Some(obstacle) = obstacle {
+            let report = ShardReport { obstacle, ..ShardReport::default() };
+            world.update(2, |cluster| cluster.on_shard_report(report));
+        }
+        world.run_ms(3_000);
+        for node in [0, 2] {
+            let status = status(&mut world, node);
+            assert_eq!((status.copies, status.is_settled), (copies, copies == 3), "{status:?}");
+            assert!(status.not_serving.is_empty());
+        }
+    }
+}
+
+#[test]
 fn a_node_without_auto_join_waits_for_add_and_again_after_cancel() {
     let mut world = bootstrapped(3);
     let node = join(&mut world, 3, false);

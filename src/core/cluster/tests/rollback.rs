@@ -1,7 +1,7 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
 use super::membership::bootstrapped;
-use super::ring::{refusal_of, status};
+use super::ring::{refusal_of, report, status};
 use super::world::{World, settings};
 use crate::cluster::{Phase, RollbackStatus};
 
@@ -34,9 +34,9 @@ fn the_startup_check_times_out_after_two_seconds() {
     assert_eq!(world.view(1).recall, RollbackStatus::Whole);
 }
 
-/// Readiness depends on this count, and a node serves no reads during its startup check.
+/// Readiness depends on this, and a node serves no reads during its startup check.
 #[test]
-fn a_peer_counts_as_a_copy_only_after_its_check() {
+fn a_peer_counts_as_serving_only_after_its_check() {
     let mut world = bootstrapped(3);
     world.write(1, 10);
     (1..3).for_each(|node| world.kill(node));
@@ -44,9 +44,12 @@ fn a_peer_counts_as_a_copy_only_after_its_check() {
     world.start(1);
     world.run_ms(1_500);
     assert!(world.reaches(0, 1) && world.view(1).recall == RollbackStatus::Asking);
-    assert_eq!(status(&mut world, 0).copies, 1);
+    let is_serving = |world: &mut World| {
+        !status(world, 0).not_serving.iter().any(|&(_, node)| node == world.id(1))
+    };
+    assert!(!is_serving(&mut world));
     world.run_ms(1_000);
-    assert_eq!(status(&mut world, 0).copies, 2);
+    assert!(is_serving(&mut world));
 }
 
 #[test]
@@ -410,5 +413,6 @@ fn crashes_around_the_end_of_the_check_never_look_like_a_rollback() {
     }
     world.run_ms(3_000);
     assert_eq!(world.view(1).recall, RollbackStatus::Whole);
+    report(&mut world, 0..3);
     assert_eq!(status(&mut world, 0).copies, 3);
 }

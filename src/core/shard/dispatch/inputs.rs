@@ -289,7 +289,7 @@ impl Features {
             Message::ClockSummary { partition, clock, wants_answer } => {
                 let clock = clock.as_ref();
                 if let Some(clock) = clock {
-                    self.ring.on_log_position(cx, from, partition, clock);
+                    self.ring.on_replica_clock(cx, from, partition, clock);
                 }
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
@@ -475,6 +475,7 @@ impl Features {
             }
         }
         self.anti_entropy.retire_actors(cx);
+        self.anti_entropy.count_lag(cx);
         self.ring.touch();
         self.ownership.report_rebuilt(cx);
         cx.repairs.wake(cx.now.mono);

@@ -20,6 +20,7 @@ mod scan;
 mod scenarios;
 mod sessions;
 mod sites;
+mod status;
 mod sync;
 mod verify;
 mod writes;

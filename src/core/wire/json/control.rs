@@ -30,8 +30,8 @@
 //! * `queued`, `waits_for`: lists of text.
 //! * `settled`: no change is running or queued, and no reachable member is rebuilding or catching
 //!   up.
-//! * in `members`: `site`, `zone`, `ring`, `voter`, `rebuilding`, `catching_up`: whether it cannot
-//!   vote in some log yet, and `leftover`: partitions that it has yet to delete.
+//! * in `members`: `site`, `zone`, `ring`, `voter`, `rebuilding`, `catching_up`: whether it lacks
+//!   missed writes or a vote in some log, and `leftover`: partitions that it has yet to delete.
 
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;

@@ -92,7 +92,7 @@ struct Member {
     partitions: u16,
     /// The partitions that it is rebuilding or receiving.
     rebuilding: Option<u16>,
-    /// Whether it cannot vote in some log yet.
+    /// Whether it lacks writes that it missed, or cannot vote in some log yet.
     catching_up: Option<bool>,
     /// If it was asked for, and the member answered.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -210,6 +210,14 @@ pub(crate) fn bit(replica: usize) -> ReplicaMask {
     1 << replica
 }
 
+impl Missing {
+    /// How many of all the events that the replica `lacks` are no longer on their way.
+    pub(crate) fn overdue(&self, lacks: u64) -> u64 {
+        let settled: usize = self.changes.iter().map(|change| change.dots.len()).sum();
+        settled as u64 + lacks.saturating_sub(self.logged)
+    }
+}
+
 impl OwnedKey {
     fn of(&Key { token, bucket, ref bytes, mark }: &Key) -> Self {
         Self { token, bucket, bytes: SmallVec::from_slice(bytes), mark }

@@ -18,6 +18,7 @@ mod backlog;
 mod catch_up;
 mod digests;
 mod key_compare;
+mod lag;
 mod listing;
 pub(crate) mod push;
 mod retirement;
@@ -46,6 +47,8 @@ use backlog::{Backlogs, ClockDelay};
 use digests::OwnDigest;
 pub(crate) use key_compare::KeyCompareOp;
 use key_compare::Scope;
+pub use lag::Divergence;
+use lag::PeerLag;
 pub(crate) use push::{MESSAGE_BYTES, PushOp};
 use sites::{Remote, Sites};
 pub(crate) use sites::{SiteLag, SiteLags};
@@ -139,17 +142,6 @@ pub(crate) struct FinishedComparison {
     pub(crate) sources: Option<Vec<NodeId>>,
 }
 
-/// Replica lag: how far the other replicas are behind this shard or node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Divergence {
-    /// Number of partitions in which another replica is behind.
-    pub partitions: u64,
-    /// Number of events that other replicas lack.
-    pub events: u64,
-    /// The rate at which that number shrinks, in events per second.
-    pub healed_per_s: u64,
-}
-
 /// The anti-entropy state for one partition and peer.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
@@ -163,6 +155,7 @@ struct PeerState {
     equal_ms: u64,
     /// Number of this replica's events that the peer is known to have.
     known: u64,
+    lag: PeerLag,
     /// The peer's latest gossiped digest.
     gossiped: Option<u64>,
     /// When to exchange clocks, unless the two are found equal first.
@@ -431,33 +424,6 @@ impl AntiEntropy {
         different
     }
 
-    /// Measures replica lag. Differences younger than the gossip delay are ignored as probably in
-    /// flight.
-    fn measure(&mut self, cx: &Context<'_>) {
-        let mut found = Divergence::default();
-        for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
-            let events = LazyCell::new(|| owned.clock().events());
-            let pairs = cx.view.holders(owned.id()).into_iter().map(|node| (owned.id(), node));
-            let late = pairs.filter_map(|pair| self.pairs.get(&pair)).filter(|peer_state| {
-                peer_state.due.is_some_and(|due| due <= cx.now.mono)
-                    && peer_state.equal != Some(*events)
-            });
-            let missing: u64 = late.map(|late| events.saturating_sub(late.known)).sum();
-            found.partitions += u64::from(missing > 0);
-            found.events += missing;
-        }
-        let before = self.divergence;
-        let passed_ms = cx.now.mono.ms_since(self.measured).max(1);
-        let healed = before.events.saturating_sub(found.events);
-        // Smoothed over several rounds, for display.
-        found.healed_per_s = (3 * before.healed_per_s + healed * 1_000 / passed_ms) / 4;
-        if found.events == 0 {
-            found.healed_per_s = 0;
-        }
-        self.divergence = found;
-        self.measured = cx.now.mono;
-    }
-
     /// When all other replicas of a partition were last found equal to this one, in milliseconds
     /// since the Unix epoch; 0 if not since this process started.
     pub(crate) fn equal_ms(&self, view: &ShardView, partition: PartitionId) -> u64 {
@@ -484,6 +450,9 @@ impl AntiEntropy {
             cx.repairs.wake(cx.now.mono);
         }
         peer_state.agreed_retirement = agreed;
+        if peer_state.lag.reset(0, peer_state.known) > 0 {
+            cx.repairs.wake(cx.now.mono);
+        }
         peer_state.due = None;
         peer_state.clock_delay = ClockDelay::default();
         peer_state.is_rebuilding = false;
@@ -539,6 +508,7 @@ impl AntiEntropy {
         let Some(theirs) = theirs.filter(|_| is_ready) else {
             // A rebuilding replica restarts the exchange when it has finished.
             peer_state.equal = Some(events);
+            peer_state.lag.reset(0, events);
             return cx.repairs.wake(cx.now.mono);
         };
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
@@ -552,6 +522,7 @@ impl AntiEntropy {
         peer_state.equal = None;
         peer_state.known = events.saturating_sub(they_lack);
         let missing = owned.dot_log.missing(theirs, settled);
+        peer_state.lag.reset(missing.overdue(they_lack), events);
         if they_lack <= missing.logged {
             owned.dot_log.mark_complete_for(member);
         }

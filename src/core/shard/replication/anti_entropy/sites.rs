@@ -114,7 +114,7 @@ impl Remote {
         now: Mono,
     ) {
         let overdue = missing.changes.iter().flat_map(|change| &change.dots);
-        let writes = overdue.clone().count() as u64 + lacks.saturating_sub(missing.logged);
+        let writes = missing.overdue(lacks);
         let settled = Mono(now.0.saturating_sub(u64::from(SETTLED_ROUNDS) * ROUND_MS * 1_000));
         // A replica that stays a little behind lacks other writes each time.
         let caught_up_to = self.sample.filter(|(dot, _)| clock.contains(*dot)).map(|(_, at)| at);

@@ -1,11 +1,13 @@
-//! Whether this shard can vote in all its logs, so that another node may stop.
+//! Whether this shard has caught up, so that it counts as a copy and another node may stop.
 //!
 //! A replica with a gap in a log cannot vote. After a start it asks the others how far each log has
 //! come, and is behind until it has applied as much. Later, the clocks that anti-entropy exchanges
-//! show when it falls behind again.
+//! show when it falls behind again. The same clocks show the plain writes that it has missed
+//! (`missed_writes.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::missed_writes::{MissedWrites, is_in_minority};
 use super::{ConsensusLogs, RETRY_MS, Ring};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
@@ -28,7 +30,9 @@ pub(super) struct CatchUps {
     started: Option<Mono>,
     next_question: Mono,
     pause_ms: u64,
-    /// Whether some log could not do without another replica, at the last round.
+    /// Whether the node was in a minority at the last round.
+    was_in_minority: bool,
+    /// Whether some partition could not do without another replica, at the last round.
     pub(super) is_behind: bool,
     /// Whether another round is needed.
     pub(super) is_watching: bool,
@@ -42,9 +46,14 @@ struct CatchUp {
     heard: BTreeSet<NodeId>,
     /// The positions that are ahead of this replica, and when each was told.
     goals: BTreeMap<NodeId, (Dot, Mono)>,
+    missed: MissedWrites,
 }
 
 impl CatchUp {
+    fn is_finished(&self) -> bool {
+        self.is_current && self.goals.is_empty() && self.missed.are_received
+    }
+
     /// Drops the goals that are reached or cannot be. The log has moved on during a long catch-up,
     /// so its position is then asked again.
     fn advance(&mut self, clock: &PartitionClock, peers: &[NodeId], now: Mono) {
@@ -57,8 +66,8 @@ impl CatchUp {
 }
 
 impl Ring {
-    /// Notes how far another replica has applied a partition's log.
-    pub(crate) fn on_log_position(
+    /// Notes which writes another replica has, and how far it has applied the partition's log.
+    pub(crate) fn on_replica_clock(
         &mut self,
         cx: &Context<'_>,
         from: NodeId,
@@ -80,7 +89,8 @@ impl Ring {
         } else {
             log.goals.entry(from).or_insert((theirs.log_position(), cx.now.mono));
         }
-        if !log.is_current || !log.goals.is_empty() {
+        log.missed.on_clock(from, owned.clock(), theirs);
+        if !log.is_finished() {
             self.touch();
         }
     }
@@ -101,6 +111,12 @@ impl Ring {
         // A node that cannot store its start, as on a full disk, has not tried to connect yet.
         state.started.take_if(|_| view.get().is_none_or(|it| it.actor.is_none()));
         let is_starting = now.ms_since(*state.started.get_or_insert(now)) < LAG_MS_MAX;
+        if std::mem::replace(&mut state.was_in_minority, is_in_minority(view))
+            && !state.was_in_minority
+        {
+            state.logs.values_mut().for_each(|log| log.missed = MissedWrites::default());
+            state.pause_ms = 0;
+        }
         let mut questions = Vec::new();
         for owned in
             cx.partitions.iter().filter(|it| it.may(Duty::BeSource) && view.serves(it.id()))
@@ -110,18 +126,20 @@ impl Ring {
                 (Quorum::majority(view.replicas(id)), consensus.lacks_vote(id));
             // Without a majority the log stands still, and the node may be all that its site has.
             let is_cut_off = || !is_starting && !majority.is_reachable(view);
-            if log.is_current && log.goals.is_empty() && !lacks_vote || is_cut_off() {
+            if log.is_finished() && !lacks_vote || is_cut_off() {
                 continue;
             }
             let peers = order::peers(view, majority);
             log.advance(owned.clock(), &peers, now);
+            log.missed.advance(owned.clock(), &peers, now);
             let is_unheard = |node| !view.is_me(node) && !log.heard.contains(&node);
             log.is_current |= log.goals.is_empty() && !majority.is_met(is_unheard);
-            state.is_behind |= !log.is_current || lacks_vote;
+            state.is_behind |= !log.is_current || lacks_vote || !log.missed.are_received;
             state.is_watching = true;
-            if !log.is_current {
-                questions.extend(peers.into_iter().filter(|&it| is_unheard(it)).map(|it| (it, id)));
-            }
+            let is_awaited = |&node: &NodeId| {
+                !log.is_current && is_unheard(node) || log.missed.awaits(node, now)
+            };
+            questions.extend(peers.into_iter().filter(is_awaited).map(|node| (node, id)));
         }
         if !questions.is_empty() && now >= state.next_question {
             state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, RETRY_MS);

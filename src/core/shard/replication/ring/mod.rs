@@ -8,6 +8,7 @@ mod catch_up;
 mod coverage;
 pub(crate) mod fence;
 mod handover;
+mod missed_writes;
 mod purge;
 mod rebuilds;
 mod sessions;
@@ -111,7 +112,7 @@ impl Ring {
         match message {
             RingMessage::AskClock { partition } => handover::on_ask_clock(cx, from, partition),
             RingMessage::Clock { partition, clock, is_full } => {
-                self.on_log_position(cx, from, partition, &clock);
+                self.on_replica_clock(cx, from, partition, &clock);
                 let owner = OwnerClock { node: from, clock: &clock, is_full };
                 self.on_clock(cx, anti_entropy, partition, owner);
             }
