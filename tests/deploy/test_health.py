@@ -94,9 +94,17 @@ class Health(Case):
             self.expect(wrong, sentence, is_ready=False)
             with wrong.connect() as client:
                 self.assertIsNone(client.call("GET", "k"))
-            self.expect(right, "the clock", is_ready=True, is_failing=count == 2)
+            self.expect(right, "the clock", is_ready=True, is_failing=False)
             set_fault(wrong, 0)
             wait_healthy(wrong)
+
+    def test_a_clock_that_is_behind_only_warns(self):
+        node, *_ = self.start(3, fault=CLOCK)
+        check = ("status", "--check", "--addr", node.addr)
+        cli(*check, "--fail-on-warning")
+        set_fault(node, -20)
+        self.expect(node, "s behind the median", is_ready=True, is_failing=False)
+        self.assertIn("s behind the median", cli(*check, "--fail-on-warning", code=1))
 
     def test_hung_disks_and_the_log_that_they_stall_are_named_until_they_recover(self):
         first, second, third = self.start(3, fault=DISK)

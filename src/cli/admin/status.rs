@@ -35,6 +35,13 @@ static MEMBER_COLUMNS: [&str; 14] = [
     "silent_ms",
 ];
 
+/// The same in a table, where the last column says when the primary last heard from a member.
+static TABLE_COLUMNS: [&str; 14] = {
+    let mut columns = MEMBER_COLUMNS;
+    columns[13] = "last_heard";
+    columns
+};
+
 /// Arguments of `status`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
@@ -43,9 +50,11 @@ Examples:
   peerage status --addr 127.0.0.1:6381 -o json   that node's raw reply
   peerage status --check                         for scripts and monitoring
   peerage status --check --ready                 for container health checks
+  peerage status --check --fail-on-warning       also fail if a node or a copy is missing
 
 Shows the cluster as one node sees it; query another node to compare. It counts the copies that
 are complete and can be reached, and shows the progress of a ring change.")]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Status {
     /// Print one sentence, and exit with 1 if the node is not ready or some requests would fail
     #[arg(long)]
@@ -53,6 +62,9 @@ pub(crate) struct Status {
     /// With --check, pass while the node is ready, even if some requests would fail
     #[arg(long, requires = "check")]
     ready: bool,
+    /// With --check, also exit with 1 on a warning, such as an unreachable node or a slow clock
+    #[arg(long, requires = "check", conflicts_with = "ready")]
+    fail_on_warning: bool,
     /// With --check, also exit with 1 if any site has no majority of its own or cannot be reached
     #[arg(long, requires = "check")]
     all_sites: bool,
@@ -133,12 +145,16 @@ impl Status {
         if !answer.claim("ready") {
             return Err(Failure::Failed(format!("not ready: {summary}")));
         }
-        if !self.ready && answer.text("failure").is_some() {
+        let has_warning = answer.text("health").as_deref() == Some("degraded");
+        if !self.ready && answer.text("failure").is_some() || self.fail_on_warning && has_warning {
             return Err(Failure::Failed(format!("degraded: {summary}")));
         }
         let outages = answer.text("site_outages").unwrap_or_default();
         if self.all_sites && !outages.is_empty() {
             return Err(Failure::Failed(format!("this node is ready, but {outages}")));
+        }
+        if has_warning {
+            eprintln!("warning: the cluster needs attention");
         }
         writeln!(out, "ready: {summary}").map_err(Failure::output)
     }
@@ -173,6 +189,7 @@ pub(crate) fn show_status(
             ),
             // The summary gives the remedy.
             "unborn" if number("epoch") > 0 => format!("{} is in the wrong cluster", words("node")),
+            "unborn" => format!("{} is not in a cluster yet: {}", words("node"), words("detail")),
             phase => format!("{} is {phase}: {}", words("node"), words("detail")),
         };
         let summary = answer.text("summary").map_or_else(String::new, |text| text + "\n");
@@ -180,11 +197,12 @@ pub(crate) fn show_status(
     }
     let shown =
         usize::from(ring.sites.is_empty())..MEMBER_COLUMNS.len() - if has_primary { 0 } else { 3 };
-    let mut printer = Printer::new(format, &MEMBER_COLUMNS[shown.clone()], &mut *out);
+    let columns = if format == Format::Table { &TABLE_COLUMNS } else { &MEMBER_COLUMNS };
+    let mut printer = Printer::new(format, &columns[shown.clone()], &mut *out);
     let mut members = objects(answer.list("members"))?;
     members.sort_by_cached_key(|member| (member.text("site"), member.text("name")));
     for member in members {
-        printer.row(&member_row(&member)[shown.clone()]).map_err(Failure::output)?;
+        printer.row(&member_row(&member, format)[shown.clone()]).map_err(Failure::output)?;
     }
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
@@ -213,7 +231,7 @@ pub(crate) fn show_status(
 }
 
 /// The cells of one member, in the order of [`MEMBER_COLUMNS`].
-fn member_row(member: &Answer) -> [Cell; 14] {
+fn member_row(member: &Answer, format: Format) -> [Cell; 14] {
     let words = |name: &str| Cell::Text(member.text(name).unwrap_or_default());
     // The node's own reachability check takes precedence over gossiped health.
     let health = member.text("health");
@@ -236,7 +254,10 @@ fn member_row(member: &Answer) -> [Cell; 14] {
         member.number("rebuilding").map_or(Cell::Nothing, Cell::Number),
         words("role"),
         member.number("lag_writes").map_or(Cell::Nothing, Cell::Number),
-        member.number("silent_ms").map_or(Cell::Nothing, Cell::Number),
+        match member.number("silent_ms") {
+            Some(ms) if format == Format::Table => Cell::Text(format!("{ms} ms ago")),
+            silent_ms => silent_ms.map_or(Cell::Nothing, Cell::Number),
+        },
     ]
 }
 
@@ -569,8 +590,7 @@ mod tests {
         assert_eq!(
             lines,
             "n1 is a member of cluster c0ffee\n\
-             layout 1: 1024 partitions, only 1 copy of each key, in at least 1 zone (replication \
-             factor 3)\n\n\
+             layout 1: 1024 partitions, only 1 copy of each key (replication factor 3)\n\n\
              NAME  STATE        PARTITIONS  CLIENT_ADDR  CLUSTER_ADDR  ID  ME   ZONE  RING   \
              REBUILDING\n\
              n1    reachable    1024        127.0.0.1:1  127.0.0.1:2   a1  yes  a     owner  0\n\
@@ -612,12 +632,25 @@ mod tests {
     }
 
     #[test]
+    fn only_a_table_puts_the_silence_of_a_secondary_into_words() {
+        let status = answer(r#"{"mode":"primary-secondary","members":[{"silent_ms":40}]}"#);
+        for (format, title, cell) in
+            [(Format::Table, "LAST_HEARD", "40 ms ago"), (Format::Csv, ",silent_ms", ",40")]
+        {
+            let mut out = Vec::new();
+            show_status(&status, format, &mut out).unwrap();
+            let text = String::from_utf8(out).unwrap();
+            assert!(text.contains(title) && text.contains(cell), "{text}");
+        }
+    }
+
+    #[test]
     fn an_unjoined_node_says_what_it_waits_for() {
         let mut out = Vec::new();
         let json =
             r#"{"ok":true,"node":"n1","phase":"unborn","detail":"it waits for 127.0.0.1:9"}"#;
         show_status(&answer(json), Format::Table, &mut out).unwrap();
-        assert_eq!(out, b"n1 is unborn: it waits for 127.0.0.1:9\n\n");
+        assert_eq!(out, b"n1 is not in a cluster yet: it waits for 127.0.0.1:9\n\n");
     }
 
     #[test]

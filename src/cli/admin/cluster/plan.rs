@@ -8,7 +8,7 @@ use peerage_core::cluster::ring::SitePlan;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::progress::counted_copies;
+use super::progress::{counted_copies, spread_over};
 use crate::cli::admin::ledgers;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
@@ -100,8 +100,8 @@ impl Plan {
             None => String::from("ask a node that owns data for the bytes"),
         };
         writeln!(out, "\nmoves: {} ({bytes})", counted(self.moves, "partition replica"))?;
-        let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
-        writeln!(out, "afterwards: {copies} of each key, in at least {zones}")?;
+        let (copies, zones) = (counted_copies(self.copies), spread_over(self.zones));
+        writeln!(out, "afterwards: {copies} of each key{zones}")?;
         for SitePlan { name, before, after, .. } in &self.sites {
             if before == after {
                 writeln!(out, "site {name}: replication factor {after}")?;

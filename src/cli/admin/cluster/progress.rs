@@ -62,21 +62,21 @@ impl RingState {
         // In primary-secondary mode every owner is a replica.
         let has_primary = self.mode == Some(Mode::PrimarySecondary);
         let wanted = if has_primary { self.owners } else { self.replicas.unwrap_or_default() };
-        let (copies, zones) = (counted_copies(self.copies), counted(self.zones, "zone"));
+        let (copies, zones) = (counted_copies(self.copies), spread_over(self.zones));
         if self.copies == 0 {
             format!(
                 "some keys have no complete copy that is reachable (replication factor {wanted})"
             )
         } else if self.copies >= wanted {
-            format!("{copies} of each key, in at least {zones}")
+            format!("{copies} of each key{zones}")
         } else if self.owners < wanted && self.copies == self.owners {
-            format!("only {copies} of each key, in at least {zones} (replication factor {wanted})")
+            format!("only {copies} of each key{zones} (replication factor {wanted})")
         } else {
-            format!("only {copies} of some keys, in at least {zones} (replication factor {wanted})")
+            format!("only {copies} of some keys{zones} (replication factor {wanted})")
         }
     }
 
-    /// One line for each change, each obstacle and each member that is rebuilding.
+    /// One line for each change, each obstacle and each member that rebuilds or catches up.
     pub(crate) fn activity(&self) -> Vec<String> {
         let change = self.change.iter().map(|Change { what, phase, done, total }| {
             format!("change: {what}; {phase}, {done} of {total} partition replicas done")
@@ -90,7 +90,17 @@ impl RingState {
         let rebuilding = rebuilding.map(|member| {
             format!("rebuilding: {} on {}", counted(member.rebuilding, "replica"), member.name)
         });
-        change.chain(queued).chain(blocked).chain(shortages).chain(rebuilding).collect()
+        let behind = self.members.iter().filter(|it| it.catching_up && self.change.is_none());
+        let behind = behind.map(|member| {
+            format!("waiting: {} is catching up with the writes that it missed", member.name)
+        });
+        change
+            .chain(queued)
+            .chain(blocked)
+            .chain(shortages)
+            .chain(rebuilding)
+            .chain(behind)
+            .collect()
     }
 
     /// One line for each site, and one for what stops without it.
@@ -134,8 +144,6 @@ impl RingState {
             return vec![format!("waiting: {}", self.detail.as_deref().unwrap_or("starting"))];
         }
         let mut lines = self.activity();
-        let behind = self.members.iter().filter(|it| it.catching_up && self.change.is_none());
-        lines.extend(behind.map(|it| format!("waiting: {} is catching up with its logs", it.name)));
         let stalled = self.members.iter().filter(|it| {
             it.reachable && it.partitions > 0 && it.conditions.iter().any(|it| it == "disk_stalled")
         });
@@ -170,6 +178,11 @@ impl RingState {
 /// "1 copy", "2 copies" and so on.
 pub(super) fn counted_copies(count: u64) -> String {
     if count == 1 { String::from("1 copy") } else { format!("{count} copies") }
+}
+
+/// The clause on the fewest zones that hold a key. One zone is the default, and is not mentioned.
+pub(super) fn spread_over(zones: u64) -> String {
+    if zones > 1 { format!(", spread over at least {zones} zones") } else { String::new() }
 }
 
 #[cfg(test)]

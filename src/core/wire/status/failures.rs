@@ -126,17 +126,14 @@ impl Evidence<'_> {
 
     /// A coordinator hides expired values by its own clock, whichever replicas have answered.
     fn clock(&self) -> Option<Failure> {
-        // A clock that is known to be wrong may still move the median.
-        let is_distorted = self.holds_anywhere(Condition::ClockWrong);
-        let skew_ms = if is_distorted { 0 } else { self.gauges.clocks().skew_ms };
+        let skew_ms = clock_skew_ms(self.view, self.gauges);
         let (reason, is_unready) = if self.holds_here(Condition::ClockWrong) {
             (String::from("a majority contradicts the clock of this node"), true)
-        } else if skew_ms.unsigned_abs() > CLOCK_WARNING_MS {
-            let side = if skew_ms > 0 { "ahead of" } else { "behind" };
-            let seconds = skew_ms.unsigned_abs() / 1_000;
+        } else if skew_ms > CLOCK_WARNING_MS.cast_signed() {
+            let seconds = skew_ms / 1_000;
             // Of two members neither can be suspect. Their median lies halfway between them.
             let hides_keys = skew_ms > (CLOCK_SKEW_MS_MAX / 2).cast_signed();
-            (format!("the clock of this node is {seconds} s {side} the median"), hides_keys)
+            (format!("the clock of this node is {seconds} s ahead of the median"), hides_keys)
         } else {
             return None;
         };
@@ -171,6 +168,22 @@ impl Evidence<'_> {
         };
         format!("{} of {} partitions have no {lack}", shortage.partitions, self.layout.partitions)
     }
+}
+
+/// The warning for a clock that is behind. It hides no live key, so it fails no request.
+pub(super) fn slow_clock(view: &View, gauges: &Gauges) -> Option<String> {
+    let behind_ms = clock_skew_ms(view, gauges).min(0).unsigned_abs();
+    (behind_ms > CLOCK_WARNING_MS)
+        .then(|| format!("the clock of this node is {} s behind the median", behind_ms / 1_000))
+}
+
+/// How far this node's clock is ahead of the median; 0 if a clock that is known to be wrong may
+/// have moved the median.
+fn clock_skew_ms(view: &View, gauges: &Gauges) -> i64 {
+    let mut members = gauges.member_conditions(view.me).into_iter();
+    let is_distorted = members
+        .any(|(node, conditions)| view.reaches(node) && conditions.has(Condition::ClockWrong));
+    if is_distorted { 0 } else { gauges.clocks().skew_ms }
 }
 
 fn lacks_room(shortage: Shortage) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! `failures.rs` finds the requests that fail, and says which of them make a node unready.
 
-use super::failures::Failure;
+use super::failures::{Failure, slow_clock};
 use super::outages::{LOG_HAS_STOPPED, outages};
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
@@ -42,6 +42,7 @@ impl Readiness {
         };
         let absent = absent_members(view);
         let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
+        let worst = worst.or_else(|| slow_clock(view, gauges));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
             return Self::failing(failure, absent, worst);
         }
