@@ -19,7 +19,7 @@ build() { # build RELEASE: prints the path of its binary
 
 if [ $# = 0 ]; then
     PEERAGE_OLD='' bash "$0" e919b45
-    for release in ba1197c afe88a1 93ecfef; do
+    for release in ba1197c afe88a1 93ecfef 7550ea5; do
         binary=$(build "$release")
         PEERAGE_OLD=$binary bash "$0" "$release" masterless
         PEERAGE_OLD=$binary bash "$0" "$release" primary-secondary
@@ -32,7 +32,8 @@ e919b45) old_level=1 ;;
 ba1197c) old_level=2 ;;
 afe88a1) old_level=3 ;;
 93ecfef) old_level=4 ;;
-*) fail "no release $release; there are e919b45, ba1197c, afe88a1 and 93ecfef" ;;
+7550ea5) old_level=5 ;;
+*) fail "no release $release; there are e919b45, ba1197c, afe88a1, 93ecfef and 7550ea5" ;;
 esac
 PEERAGE_OLD=${PEERAGE_OLD:-$(build "$release")}
 mapfile -t extra < <(free_ports 4)

@@ -1,4 +1,4 @@
-//! Programs written against the releases e919b45, ba1197c, afe88a1 and 93ecfef keep working.
+//! Programs written against e919b45, ba1197c, afe88a1, 93ecfef and 7550ea5 keep working.
 //!
 //! Most of this test is that it compiles. `client.rs` and `lost_update.rs` are the examples of the
 //! first release, byte for byte, and must not be edited. `public_items.py` checks signatures and
@@ -14,6 +14,7 @@ mod embedding;
 #[allow(dead_code, reason = "its main function runs more seeds than a test should")]
 mod lost_update;
 mod paths;
+mod paths_7550ea5;
 mod paths_93ecfef;
 
 #[test]

@@ -136,9 +136,10 @@ mod tests {
         let names = concat!(
             include_str!("../../../tests/fixtures/ba1197c/scenario_names.txt"),
             include_str!("../../../tests/fixtures/afe88a1/scenario_names.txt"),
-            include_str!("../../../tests/fixtures/93ecfef/scenario_names.txt")
+            include_str!("../../../tests/fixtures/93ecfef/scenario_names.txt"),
+            include_str!("../../../tests/fixtures/7550ea5/scenario_names.txt")
         );
-        assert_eq!(names.lines().count(), 44 + 55 + 56);
+        assert_eq!(names.lines().count(), 44 + 55 + 56 + 64);
         for name in names.lines() {
             assert!(crate::cli::sim::source::load(Some(name.as_ref()), &[]).is_ok(), "{name}");
         }

@@ -10,15 +10,15 @@ use crate::api::{Command, Op};
 use crate::shard::{Body, Task};
 
 /// The variants of an enum at each released feature level, from 1 on. Frozen.
-type Variants = [u8; 4];
+type Variants = [u8; 5];
 
-const MESSAGES: Variants = [25, 28, 28, 28];
-const RING_MESSAGES: Variants = [0, 5, 9, 12];
-const BODIES: Variants = [0, 10, 14, 20];
-const TASKS: Variants = [0, 3, 5, 6];
-const RESULTS: Variants = [0, 4, 4, 5];
-const COMMANDS: Variants = [0, 13, 19, 21];
-const EDITS: Variants = [0, 0, 5, 10];
+const MESSAGES: Variants = [25, 28, 28, 28, 28];
+const RING_MESSAGES: Variants = [0, 5, 9, 12, 16];
+const BODIES: Variants = [0, 10, 14, 20, 25];
+const TASKS: Variants = [0, 3, 5, 6, 7];
+const RESULTS: Variants = [0, 4, 4, 5, 6];
+const COMMANDS: Variants = [0, 13, 19, 21, 21];
+const EDITS: Variants = [0, 0, 5, 10, 10];
 
 /// The lowest feature level that has this kind of message, and the kind of request in it.
 pub fn level_of_message(message: &Message) -> u32 {

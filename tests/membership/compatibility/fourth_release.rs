@@ -24,7 +24,7 @@ fn start(fixture: &str) -> Vec<Node> {
 }
 
 /// The first elements of each large collection.
-fn elements() -> Vec<String> {
+pub(super) fn elements() -> Vec<String> {
     (0..48).map(|it| format!("{it:02}").repeat(50)).collect()
 }
 
@@ -40,7 +40,7 @@ fn words_in(node: &Node, bucket: &str, line: &str) -> Vec<String> {
     flatten(&client.say_with_retries(line))
 }
 
-fn assert_lasts(node: &Node, bucket: &str, key: &str) {
+pub(super) fn assert_lasts(node: &Node, bucket: &str, key: &str) {
     let reply = call(node, &json!({"cmd": "TTL", "bucket": bucket, "key": key}));
     assert!(reply["ttl_ms"].as_u64().unwrap() > 1 << 40, "{reply}");
 }
@@ -64,7 +64,7 @@ fn assert_convergent_data(node: &Node) {
     assert_lasts(node, "convergent", "counter");
 }
 
-fn assert_masterless_data(node: &Node) {
+pub(super) fn assert_masterless_data(node: &Node) {
     assert_recorded_data(node);
     assert_level_2_data(node);
     assert_patched_collections(node);
@@ -73,7 +73,7 @@ fn assert_masterless_data(node: &Node) {
 
 /// Upgrades a cluster while clients write, and then restarts its nodes in turn. Every acknowledged
 /// write must remain. The keys of the load are deleted at the end.
-fn upgrade_under_load(nodes: &mut [Node]) {
+pub(super) fn upgrade_under_load(nodes: &mut [Node]) {
     Node::wait_connected(nodes);
     let (ledger, ports) = (Arc::default(), nodes.iter().map(|it| it.port).collect::<Vec<_>>());
     let writers = Load::start(&ledger, &ports, 4, 1);

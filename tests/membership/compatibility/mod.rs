@@ -4,6 +4,7 @@
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
 
+mod fifth_release;
 mod fourth_release;
 mod third_release;
 
@@ -31,6 +32,14 @@ fn recorded_files(release: &str, prefix: &str) -> Vec<(String, Vec<u8>)> {
     files.lines().map(|line| line.split_once(' ').unwrap()).filter_map(read).collect()
 }
 
+fn copy_files(release: &str, prefix: &str, target: &Path) {
+    for (name, bytes) in recorded_files(release, prefix) {
+        let path = target.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+}
+
 fn recorded_text(release: &str, name: &str) -> String {
     String::from_utf8(recorded_files(release, name).remove(0).1).unwrap()
 }
@@ -41,11 +50,7 @@ fn fixture_nodes(release: &str, fixture: &str, count: usize) -> Vec<Node> {
     let first = nodes[0].cluster_port;
     let last = nodes[count - 1].cluster_port;
     for node in &mut nodes {
-        for (name, bytes) in recorded_files(release, &format!("{fixture}/{}/", node.name)) {
-            let path = node.data.join(name);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, bytes).unwrap();
-        }
+        copy_files(release, &format!("{fixture}/{}/", node.name), &node.data);
         if count > 1 {
             node.seed(first);
             node.seed(last);
@@ -203,7 +208,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
         assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
         nodes[0].start();
         nodes[0].wait_ready();
-        for (level, format) in [(2, 3), (5, 5)] {
+        for (level, format) in [(2, 3), (6, 5)] {
             for node in &nodes {
                 wait_for("the level", || (node.status()["feature_level"] == level).then_some(()));
                 assert_recorded_data(node);

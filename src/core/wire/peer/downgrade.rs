@@ -53,6 +53,7 @@ fn is_in_version_1(header: Header, payload: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::causality::NodeId;
     use crate::cluster::Message;
     use crate::cluster::message::Remembered;
     use crate::wire::peer::{self, Frame, PROTOCOL_MAX, decode, encode, plain_header};
@@ -64,6 +65,7 @@ mod tests {
             include_str!("../../../../tests/fixtures/ba1197c/frames.txt"),
             include_str!("../../../../tests/fixtures/afe88a1/frames.txt"),
             include_str!("../../../../tests/fixtures/93ecfef/frames.txt"),
+            include_str!("../../../../tests/fixtures/7550ea5/frames.txt"),
         ];
         parse(files[usize::from(version) - 1])
     }
@@ -76,7 +78,7 @@ mod tests {
 
     #[test]
     fn frames_of_earlier_releases_are_read_and_written_byte_for_byte() {
-        for version in [1, 2, 3, 4] {
+        for version in 1..=5 {
             let frames = recorded(version);
             assert!(frames.len() > 25);
             for bytes in frames {
@@ -95,10 +97,25 @@ mod tests {
     }
 
     #[test]
+    fn the_recorded_bundles_are_read_and_written_byte_for_byte() {
+        let frames = parse(include_str!("../../../../tests/fixtures/7550ea5/bundles.txt"));
+        assert!(frames.len() > 25);
+        for bytes in frames {
+            let (mut bundler, mut again) = (peer::Bundler::new(Some(5)), Vec::new());
+            for message in peer::take_bundle(&mut BytesMut::from(&bytes[..])).unwrap().unwrap() {
+                bundler.add(NodeId([1; 16]), message);
+            }
+            bundler.finish(|_, frame| again.extend_from_slice(&frame.unwrap()));
+            assert_eq!(to_version(5, &again), bytes);
+        }
+    }
+
+    #[test]
     fn the_recorded_frames_of_links_are_read() {
         let frames = parse(concat!(
             include_str!("../../../../tests/fixtures/afe88a1/link_frames.txt"),
-            include_str!("../../../../tests/fixtures/93ecfef/link_frames.txt")
+            include_str!("../../../../tests/fixtures/93ecfef/link_frames.txt"),
+            include_str!("../../../../tests/fixtures/7550ea5/link_frames.txt")
         ));
         assert!(frames.len() >= 16);
         for bytes in frames {
@@ -108,6 +125,8 @@ mod tests {
                 kind::CONDITIONS => peer::take_conditions(buffer).unwrap().is_some(),
                 kind::LOCATIONS => peer::take_locations(buffer).unwrap().is_some(),
                 kind::USAGE => peer::take_usage(buffer).unwrap().is_some(),
+                kind::ADVERTISEMENT => peer::take_advertisement(buffer).unwrap().is_some(),
+                kind::PUBLISHED => peer::take_published(buffer).unwrap().is_some(),
                 _ => peer::decode_entry(buffer).unwrap().is_some(),
             };
             assert!(is_read && buffer.is_empty(), "{bytes:?}");

@@ -415,6 +415,8 @@ fn every_released_key_still_loads() {
     check_round_trip(&Scenario::from_toml(text).unwrap());
     let text = include_str!("../../../../tests/fixtures/93ecfef/scenario.toml");
     check_round_trip(&Scenario::from_toml(text).unwrap());
+    let text = include_str!("../../../../tests/fixtures/7550ea5/scenario.toml");
+    check_round_trip(&Scenario::from_toml(text).unwrap());
 }
 
 #[test]
