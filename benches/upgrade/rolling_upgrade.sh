@@ -100,7 +100,9 @@ if ((old_level < new_level)); then
     PEERAGE=$PEERAGE_OLD start old "${extra[2]}" "${extra[3]}" "${seed[@]}"
     eventually grep upgrade_needed "$work/old.log"
     kill_node n2
-    refused "has format 5" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
+    reason="has format 5"
+    ((old_level < 5)) || reason="this version cannot read"
+    refused "$reason" timeout 20 "$PEERAGE_OLD" serve --data-dir "$work/n2" --port 0
     restart_node 1
     "$PEERAGE" cluster wait --nodes 4 --timeout 120 "${addr[@]}"
 fi
