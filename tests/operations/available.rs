@@ -49,11 +49,12 @@ fn one_replica_serves_available_requests_and_says_that_they_are_degraded() {
 
 fn check_json(node: &Node) {
     let mut client = node.json();
+    let items = ["a", "b"].map(|key| json!({"key": key, "value": "1"}));
     for request in [
         json!({"cmd": "SET", "key": "cart", "value": "milk"}),
         json!({"cmd": "GET", "key": "cart"}),
         json!({"cmd": "GET", "key": "absent"}),
-        json!({"cmd": "BULK_SET", "items": [{"key": "a", "value": "1"}, {"key": "b", "value": "2"}]}),
+        json!({"cmd": "BULK_SET", "items": items}),
         json!({"cmd": "EXPIRE", "key": "a", "ttl": 600}),
         json!({"cmd": "DELETE", "key": "b"}),
         json!({"cmd": "SCAN", "cursor": "0"}),

@@ -204,18 +204,18 @@ impl Recovered {
 }
 
 fn decode<T: DeserializeOwned>(slot: u8, body: &[u8]) -> Result<T, Refusal> {
-    match body {
-        [FORMAT | FORMAT_OF_LEVEL_5 | FORMAT_OF_LEVEL_6, rest @ ..] => postcard::from_bytes(rest).map_err(|error| {
-            Refusal::new(
-                "control_record_damaged",
-                format!(
-                    "cannot read the cluster metadata in the log (slot {slot}): {error}; restore \
-                     the data directory from a backup, or empty it and start with --replace"
-                ),
-            )
-        }),
-        _ => Err(newer(slot)),
-    }
+    let [FORMAT | FORMAT_OF_LEVEL_5 | FORMAT_OF_LEVEL_6, rest @ ..] = body else {
+        return Err(newer(slot));
+    };
+    postcard::from_bytes(rest).map_err(|error| {
+        Refusal::new(
+            "control_record_damaged",
+            format!(
+                "cannot read the cluster metadata in the log (slot {slot}): {error}; restore the \
+                 data directory from a backup, or empty it and start with --replace"
+            ),
+        )
+    })
 }
 
 fn newer(slot: u8) -> Refusal {

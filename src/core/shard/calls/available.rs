@@ -81,7 +81,7 @@ impl Context<'_> {
         self.available.open.insert(ticket, attempts);
     }
 
-    /// The placement of an operation's key; for a batch, of the key with the fewest usable replicas.
+    /// The placement of the operation's key that has the fewest usable replicas.
     fn weakest_place(&self, op: &Op) -> Option<KeyPlacement> {
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
