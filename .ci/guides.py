@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the examples of the guides, and compares their output with the page.
+"""Runs the examples of the README and the guides, and compares their output with the page.
 
     .ci/guides.py BINARY [PAGE...]
 
@@ -36,6 +36,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+CLIENT = str(ROOT / "clients" / "python")
 HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 PAGES_AT_ONCE = 2
 COMMAND_SECONDS = 180
@@ -186,7 +187,7 @@ def follow_in_namespaces(binary: Path, page: Path) -> bool:
         done = subprocess.run(
             ["timeout", "--foreground", "--verbose", "--signal=KILL", str(PAGE_SECONDS), *unshare,
              sys.executable, Path(__file__).resolve(), "--inside", page],
-            cwd=home, env={"PATH": path, "HOME": home, "TMPDIR": home},
+            cwd=home, env={"PATH": path, "HOME": home, "TMPDIR": home, "PYTHONPATH": CLIENT},
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
         )
     verdict = "ok" if done.returncode == 0 else f"FAILED\n{done.stdout}"
@@ -201,7 +202,8 @@ def main() -> None:
         follow(Path(sys.argv[2]))
         return
     binary, *named = (Path(it).resolve(strict=True) for it in sys.argv[1:])
-    counts = {page: len(list(examples(page))) for page in named or sorted(ROOT.glob("docs/*.md"))}
+    every_page = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
+    counts = {page: len(list(examples(page))) for page in named or every_page}
     pages = [page for page, count in counts.items() if count]
     if not pages:
         sys.exit("no page has examples")
