@@ -10,13 +10,17 @@
 //! corrupt record or has only just failed. It follows only a refusal, which has applied nothing. A
 //! scan, a count or a search always begins at `sloppy`.
 //!
+//! A delete at `sloppy` uses the consensus log, which may leave it unknown instead of refusing it.
+//! So while a replica is missing, such a write first reads its key to find out whether the others
+//! are a working majority.
+//!
 //! Without a majority a write asks for no hints, because a long outage uses up the room for them.
 //! Anti-entropy delivers it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Context;
-use crate::api::{Consistency, Fault, Op, Reply, Request, WriteContext};
+use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -29,7 +33,7 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(crate) struct AvailableRequests {
     open: BTreeMap<Ticket, Attempts>,
-    /// The second attempts, which the router starts in the same step.
+    /// The further attempts, which the router starts in the same step.
     pub(crate) retries: VecDeque<(Ticket, Box<Request>)>,
 }
 
@@ -37,6 +41,8 @@ pub(crate) struct AvailableRequests {
 struct Attempts {
     /// Whether the current attempt does without a majority.
     is_degraded: bool,
+    /// The write to start if the current attempt, which then only reads its key, succeeds.
+    probed: Option<Box<Request>>,
     second: Option<Box<Request>>,
     deadline: Mono,
 }
@@ -45,6 +51,23 @@ impl AvailableRequests {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty()
+    }
+}
+
+impl Attempts {
+    /// The attempt that follows a reply, unless that reply is for the client.
+    fn next(&mut self, reply: &Reply, now: Mono) -> Option<Box<Request>> {
+        let (probed, left_ms) = (self.probed.take(), remaining_ms_floor(now, self.deadline));
+        let mut request = if lacks_replicas(reply) {
+            let second = self.second.take().filter(|_| left_ms > 0)?;
+            sometimes!("a refused request at available was tried again with one replica");
+            self.is_degraded = true;
+            second
+        } else {
+            probed?
+        };
+        request.left_ms = left_ms;
+        Some(request)
     }
 }
 
@@ -58,7 +81,8 @@ impl Context<'_> {
             return;
         }
         let deadline = self.now.mono.plus_ms(request.left_ms.into());
-        let mut attempts = Attempts { is_degraded: false, second: Some(at_one), deadline };
+        let mut attempts =
+            Attempts { is_degraded: false, probed: None, second: Some(at_one), deadline };
         if let Some(place) = self.weakest_place(&request.op) {
             let is_write = request.op.is_write();
             let joint = self.view.joint_replicas(place.partition).filter(|_| is_write);
@@ -71,10 +95,18 @@ impl Context<'_> {
                 *number = Some(byte(usable.min(majority.size() - 1))).filter(|&count| count > 1);
                 attempts.second.take_if(|_| number.is_none());
             }
-            // A read, or a log that lacks a voter, is refused only when its time is up.
-            let may_wait = !is_write
-                || usable < place.replica_set.len() && self.plan_internal(request) == Path::Log;
-            if may_wait && attempts.second.is_some() {
+            if is_write
+                && usable < place.replica_set.len()
+                && self.plan_internal(request) == Path::Log
+                && let Some(key) = request.op.key().cloned()
+            {
+                let (left_ms, variation) = (request.left_ms, Some(Variation::WithoutValues));
+                let probe =
+                    Request { left_ms, variation, context: false, ..Request::new(Op::Get { key }) };
+                attempts.probed = Some(Box::new(std::mem::replace(request, probe)));
+            }
+            // A read that meets a silent replica is refused only when its time is up.
+            if !request.op.is_write() && attempts.second.is_some() {
                 request.left_ms = request.left_ms.div_ceil(2);
             }
         }
@@ -128,7 +160,7 @@ impl Context<'_> {
         self.view.reaches(node) && (can_store || !op.is_write())
     }
 
-    /// Answers a client while requests at `available` are open, unless a second attempt follows.
+    /// Answers a client while requests at `available` are open, unless another attempt follows.
     #[inline(never)]
     pub(super) fn answer_or_retry(
         &mut self,
@@ -136,19 +168,13 @@ impl Context<'_> {
         depends_on: Seq,
         mut reply: Box<Reply>,
     ) {
-        if let Some(Attempts { is_degraded, second, deadline }) =
-            self.available.open.remove(&ticket)
-        {
-            let left_ms = remaining_ms_floor(self.now.mono, deadline);
-            let may_retry = lacks_replicas(&reply) && left_ms > 0 && depends_on == Seq(0);
-            if let Some(mut request) = second.filter(|_| may_retry) {
-                sometimes!("a refused request at available was tried again with one replica");
-                request.left_ms = left_ms;
-                let attempts = Attempts { is_degraded: true, second: None, deadline };
+        if let Some(mut attempts) = self.available.open.remove(&ticket) {
+            if let Some(request) = attempts.next(&reply, self.now.mono) {
+                self.out.late.pop_if(|(late, ..)| *late == ticket);
                 self.available.open.insert(ticket, attempts);
                 return self.available.retries.push_back((ticket, request));
             }
-            if is_degraded && !matches!(*reply, Reply::Fault(_)) {
+            if attempts.is_degraded && !matches!(*reply, Reply::Fault(_)) {
                 sometimes!("a request at available succeeded without a majority");
                 reply = Box::new(Reply::Degraded(reply));
             }
