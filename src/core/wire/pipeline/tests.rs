@@ -313,3 +313,13 @@ fn a_command_runs_exactly_when_no_earlier_open_one_conflicts_with_it() {
         assert_eq!(driver.pipeline.held_bytes(), 0, "seed {seed}");
     }
 }
+
+#[test]
+fn without_sites_a_reading_transaction_is_one_request_at_local_as_at_quorum() {
+    for (level, requests) in [("quorum", 1), ("local", 1), ("one", 2)] {
+        let mut driver = at_level_5(false);
+        driver.send(&format!("KV.CONSISTENCY LEVEL {level}|MULTI|GET a|GET b|EXEC"));
+        driver.running();
+        assert_eq!(driver.in_flight.len(), requests, "{level}");
+    }
+}
