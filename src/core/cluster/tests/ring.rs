@@ -490,22 +490,22 @@ fn an_upgrade_waits_for_members_of_earlier_releases_and_then_refuses_them() {
     settle(&mut world);
     let (old, hello) = (world.id(2), world.hello(2));
     let admitted = |world: &mut World| {
-        let mut protocols = vec![1, 2, 3, 4, 5];
+        let mut protocols = vec![1, 2, 3, 4, 5, 6];
         world
             .update(0, |cluster| protocols.retain(|&it| cluster.admit_version(&hello, it).is_ok()));
         protocols
     };
     let upgrade = || Command::Upgrade { without: vec![name("n2")] };
-    assert_eq!(admitted(&mut world), [2, 3, 4, 5]);
-    for protocol in [2, 3, 4] {
+    assert_eq!(admitted(&mut world), [2, 3, 4, 5, 6]);
+    for protocol in [2, 3, 4, 5] {
         world.update(0, |cluster| cluster.set_peer_protocol(old, protocol));
         assert_eq!(refused(&mut world, 0, upgrade()), ring::CODE_OLD_MEMBER);
     }
 
-    world.update(0, |cluster| cluster.set_peer_protocol(old, 5));
+    world.update(0, |cluster| cluster.set_peer_protocol(old, 6));
     let before = world.layout(0).unwrap().clone();
     assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
-    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(5));
-    assert_eq!(admitted(&mut world), [5]);
+    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(6));
+    assert_eq!(admitted(&mut world), [6]);
     assert!(run(&mut world, 0, upgrade()).unwrap().is_noop);
 }
