@@ -596,12 +596,12 @@ fn payloads_are_slices_of_the_frame() {
 #[test]
 fn nodes_agree_on_the_highest_version_that_both_speak() {
     assert_eq!(agree(1, 1), Ok(1));
-    assert_eq!(agree(1, 200), Ok(5));
+    assert_eq!(agree(1, 200), Ok(6));
     assert_eq!(agree(2, 4), Ok(4));
     assert_eq!(agree(1, 3), Ok(3));
     assert_eq!(agree(1, 2), Ok(2));
     assert_eq!(agree(0, 1), Ok(1));
-    for (min, max) in [(6, 7), (0, 0), (2, 1)] {
+    for (min, max) in [(7, 8), (0, 0), (2, 1)] {
         let error = agree(min, max).unwrap_err();
         assert_eq!(error, FrameError::NoCommonVersion { min, max });
         assert!(error.to_string().contains(&format!("{min} to {max}")));

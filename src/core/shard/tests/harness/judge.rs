@@ -106,11 +106,15 @@ impl World {
     }
 
     pub(crate) fn on_reply(&mut self, ticket: Ticket, reply: Reply) {
-        let open = self.open.remove(&ticket).expect("a ticket is answered once");
+        let mut open = self.open.remove(&ticket).expect("a ticket is answered once");
+        if open.request.level == Consistency::Available {
+            let is_degraded = matches!(reply, Reply::Degraded(_));
+            open.request.level = if is_degraded { Consistency::One } else { Consistency::Sloppy };
+        }
         if let (
             Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. },
             Reply::Written(written),
-        ) = (&open.request.op, &reply)
+        ) = (&open.request.op, reply.unmarked())
         {
             let kept = usize::from(written.acks_fallback);
             // A delete of an absent key may be only a read.
@@ -120,7 +124,7 @@ impl World {
                 self.check_durable(key, &open.request, written.dot, kept);
             }
         }
-        match (&open.request.op, &reply) {
+        match (&open.request.op, reply.unmarked()) {
             (Op::Get { key }, Reply::Read(read)) => {
                 let (partition, replica_set) = self.place(key);
                 let whole = format!("{open:?} over {replica_set:?}{}", self.oracle.trace(key));
