@@ -450,6 +450,8 @@ class Console(Case):
     def test_a_page_of_another_site_can_neither_read_nor_write(self):
         site = self.folder / "site"
         site.mkdir()
+        # Otherwise the browser asks for an icon, and may log that failure after the test.
+        (site / "index.html").write_text('<link rel="icon" href="data:,">')
         handler = functools.partial(QuietHandler, directory=site)
         server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
         threading.Thread(target=server.serve_forever).start()
