@@ -4,6 +4,7 @@
 //! that cannot fail is itself a test failure. Source: ours; the idea of a tidy test comes from the
 //! Rust compiler's repository.
 
+mod cycles;
 mod links;
 mod rules;
 mod scan;
