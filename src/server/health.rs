@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutExt;
 use peerage_core::config::Durability;
@@ -217,7 +218,12 @@ fn current_conditions(shared: &Shared) -> Conditions {
 /// Returns the members that are sick, and those that are full.
 fn exchange(shared: &Shared) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
     let own = shared.stats.gauges.conditions();
-    let may_send = shared.view.borrow().layout.as_ref().is_some_and(|it| it.has_level_3());
+    let may_send = shared
+        .view
+        .borrow()
+        .layout
+        .as_ref()
+        .is_some_and(|layout| layout.supports(Capability::HealthReports));
     let reported: BTreeMap<_, _> = shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.as_ref());
         for link in links.clone().filter(|link| may_send && link.protocol >= 3) {

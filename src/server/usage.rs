@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use peerage_core::api::transaction::{Broadcast, Notice, Scope};
-use peerage_core::api::{BroadcastExt, Command, Op, Request, databases};
+use peerage_core::api::{BroadcastExt, Capability, Command, Op, Request, databases};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::BucketId;
@@ -68,7 +68,8 @@ pub(super) async fn of_members(shared: &Shared) -> BTreeMap<NodeId, Usage> {
     let view = Arc::clone(&shared.view.borrow());
     let mut answers = vec![(view.me, shared.stats.usage.latest.subscribe())];
     shared.stats.usage.wanted.notify_one();
-    let may_ask = view.layout.as_ref().is_some_and(|layout| layout.has_level_3());
+    let may_ask =
+        view.layout.as_ref().is_some_and(|layout| layout.supports(Capability::UsageReports));
     for link in control_links(shared) {
         if may_ask && link.protocol >= 3 && view.reaches(link.node) {
             answers.push((link.node, link.usage.latest.subscribe()));

@@ -10,6 +10,7 @@
 pub mod access;
 pub(crate) mod audience;
 mod bucket;
+mod capability;
 mod cause;
 pub(crate) mod changes;
 pub mod collection;
@@ -49,6 +50,8 @@ pub use bucket::{
     BUCKET_NAME_BYTES_MAX, Bucket, BucketChange, Buckets, Concurrent, FUNCTIONS_BUCKET, Policy,
     databases, is_bucket_name,
 };
+pub use capability::Capability;
+pub(crate) use capability::needs_level;
 pub use cause::{Cause, Fate, Version};
 pub use changes::Changes;
 pub use conditional::{Command, Condition, Lag, Mode, Rejection, Replication};

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Download;
 use super::collection::paged::PageId;
+use crate::api::Capability;
 use crate::hash::{BucketId, Key};
 
 /// A request that opens, reads or closes a snapshot.
@@ -52,11 +53,11 @@ impl SnapshotRequest {
         )
     }
 
-    pub(crate) fn feature_level(&self) -> u32 {
+    pub(crate) fn capability(&self) -> Capability {
         if matches!(self.action, SnapshotAction::Join { .. } | SnapshotAction::Page { .. }) {
-            5
+            Capability::Cuts
         } else {
-            4
+            Capability::Snapshots
         }
     }
 }

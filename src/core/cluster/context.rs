@@ -12,9 +12,8 @@ use super::layout::chain::Chain;
 use super::membership::links::Links;
 use super::membership::versions::OldPeers;
 use super::message::CODE_REMOVED;
-use super::{
-    Hello, LEVEL_1, LEVEL_2, LayoutHash, Message, Options, Output, Refusal, Settings, Severity,
-};
+use super::{Hello, LEVEL_1, LayoutHash, Message, Options, Output, Refusal, Settings, Severity};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::seq::Seq;
 use crate::time::Now;
@@ -89,8 +88,14 @@ impl Context {
         self.chain.layout().map_or(LEVEL_1, |layout| layout.feature_level)
     }
 
-    pub(crate) fn is_at_level_2(&self) -> bool {
-        self.feature_level() >= LEVEL_2
+    /// Whether the cluster has `capability`.
+    pub(crate) fn supports(&self, capability: Capability) -> bool {
+        capability.exists_at(self.feature_level())
+    }
+
+    /// Whether the release that `node` runs has `capability`; `None` if there is no link to it.
+    pub(crate) fn node_supports(&self, node: NodeId, capability: Capability) -> Option<bool> {
+        self.highest_level_of(node).map(|level| capability.exists_at(level))
     }
 
     /// The highest feature level that a node can run; `None` if there is no link to it.

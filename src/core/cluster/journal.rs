@@ -20,8 +20,7 @@ use super::membership::witnesses::Unheard;
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
 use crate::causality::NodeId;
-use crate::cluster::LayoutExt;
-use crate::cluster::{LEVEL_5, LEVEL_6};
+use crate::cluster::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};
 use crate::ordering::OrderBy;
 use crate::seq::Seq;
 
@@ -140,18 +139,19 @@ impl Journal {
 
     /// Announces the level of a layout, and returns the format of a record that holds it.
     fn raise_format_for(&mut self, layout: &Layout, out: &mut Output) -> u8 {
-        if layout.has_level_2() && layout.feature_level > self.announced_level {
-            self.announced_level = layout.feature_level;
-            let slot = if layout.has_level_3() { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
+        let level = layout.feature_level;
+        if level >= LEVEL_2 && level > self.announced_level {
+            self.announced_level = level;
+            let slot = if level >= LEVEL_3 { SLOT_LOG_FORMAT_4 } else { SLOT_LOG_FORMAT };
             self.write(slot, &(), out);
-            if layout.has_level_4() {
+            if level >= LEVEL_4 {
                 self.write(SLOT_LEVEL_4, &(), out);
             }
-            if layout.has_level_5() {
+            if level >= LEVEL_5 {
                 self.write(SLOT_LOG_FORMAT_5, &(), out);
             }
         }
-        match layout.feature_level {
+        match level {
             ..LEVEL_5 => FORMAT,
             LEVEL_5 => FORMAT_OF_LEVEL_5,
             LEVEL_6.. => FORMAT_OF_LEVEL_6,

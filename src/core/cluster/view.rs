@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Layout;
+use crate::api::Capability;
 use crate::causality::{Actor, NodeId};
+use crate::cluster::LayoutExt;
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +138,7 @@ impl View {
             return format!("member: {text}");
         }
         let owned = layout.owned_by(self.me);
-        if owned == 0 && layout.has_level_2() {
+        if owned == 0 && layout.supports(Capability::RingChanges) {
             let why = layout.why_without_partitions(self.me);
             return format!("member without partitions: coordinates every key; {why}");
         }

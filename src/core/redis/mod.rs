@@ -44,7 +44,7 @@ pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
 pub use script::sha1_hex;
 
-use crate::api::{Fault, Rejection};
+use crate::api::{Fault, Rejection, needs_level};
 
 /// Why a command is answered with an error.
 #[derive(Debug)]
@@ -131,14 +131,6 @@ pub(crate) fn not_an_integer() -> Refusal {
 /// The refusal of a command that an older member may not know.
 fn needs_upgrade(command: &commands::Command) -> Fault {
     needs_level(command.name.to_ascii_uppercase(), command.feature_level)
-}
-
-/// The refusal of something that needs a higher feature level than the cluster has.
-pub(crate) fn needs_level(what: String, level: u32) -> Fault {
-    let instead = format!(
-        "it needs feature level {level}; upgrade every node, then run `peerage cluster upgrade`"
-    );
-    Fault::NotSupported { what, instead }
 }
 
 /// The fault that ends a transaction for this reason.

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use super::commands::{self, Command, Control, Group, Route, Shortcut};
 use super::eval::keys::{moves, sort};
 use super::options::{SetOptions, of_setex};
-use super::{Arguments, aborted, needs_level, needs_upgrade, script};
+use super::{Arguments, aborted, needs_upgrade, script};
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::api::{Expiry, Fault, PlacedBucket};
+use crate::api::{Capability, Expiry, Fault, PlacedBucket};
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::limits::{
@@ -203,8 +203,8 @@ pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
 
 /// Fails if the leader of a partition may not know one of the commands.
 pub(crate) fn check_feature_level(transaction: &Transaction, level: u32) -> Result<(), Fault> {
-    if level < 3 && transaction.scope.is_some() {
-        return Err(needs_level(String::from("a script of a limited user"), 3));
+    if !Capability::ScopedScripts.exists_at(level) && transaction.scope.is_some() {
+        return Err(Capability::ScopedScripts.refusal("a script of a limited user"));
     }
     let command = |statement| commands::find(Arguments::of(statement, transaction.bucket).at(0));
     let mut commands = transaction.statements.iter().filter_map(command);

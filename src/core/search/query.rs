@@ -112,8 +112,8 @@ pub fn parse_with(
 }
 
 /// The warning about a condition that was not read as one.
-pub(super) fn unknown_field(name: &str, has_level_3: bool) -> String {
-    if has_level_3 {
+pub(super) fn unknown_field(name: &str, supports_fields: bool) -> String {
+    if supports_fields {
         format!("no value has a field {name}, so `{name}:` was searched as words")
     } else {
         format!("`{name}:` was searched as words; fields need `peerage cluster upgrade`")

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peerage_core::api::Capability;
 use peerage_core::cluster::LayoutExt;
 use peerage_core::limits::SWEEP_MS;
 use peerage_core::wire::{Discovery, peer};
@@ -20,7 +21,10 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
         // A new view may have a new link.
         let _ = timeout(Duration::from_millis(SWEEP_MS), views.changed()).await;
         let layout = views.borrow().layout.clone();
-        let Some(layout) = layout.filter(|layout| layout.has_level_5()) else { continue };
+        let Some(layout) = layout.filter(|layout| layout.supports(Capability::PortAdvertisements))
+        else {
+            continue;
+        };
         let links: Vec<_> = shared
             .peers
             .change(|peers| peers.values().filter_map(|it| it.control.clone()).collect());

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peerage_core::api::Capability;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutExt;
 use peerage_core::limits::{NODES_MAX, SWEEP_MS};
@@ -77,7 +78,9 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
 /// The control links that may carry locations.
 fn links_to_members(shared: &Shared) -> Vec<Arc<Link>> {
     let layout = shared.view.borrow().layout.clone();
-    let Some(layout) = layout.filter(|layout| layout.has_level_3()) else { return Vec::new() };
+    let Some(layout) = layout.filter(|layout| layout.supports(Capability::PeerLocations)) else {
+        return Vec::new();
+    };
     shared.peers.change(|peers| {
         let links = peers.values().filter_map(|links| links.control.clone());
         links.filter(|link| link.protocol >= 3 && layout.roles.contains_key(&link.node)).collect()

@@ -4,6 +4,7 @@
 //! simulator has tampered with that copy. It does so only at rest, after the other checks: a read
 //! that came first would take a lost value for a deleted one.
 
+use peerage_core::api::Capability;
 use peerage_core::causality::{Dots, Entry};
 use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::Key;
@@ -63,7 +64,8 @@ pub(crate) fn check_repair(world: &mut World) {
 
 /// A string without a TTL that several replicas hold, as a record without events, and their places.
 fn draw_record(world: &World) -> Option<(Record, Vec<Place>)> {
-    let layout = world.hosts[0].layout().filter(|layout| layout.has_level_5())?;
+    let layout =
+        world.hosts[0].layout().filter(|layout| layout.supports(Capability::ContentCheck))?;
     let is_suitable = |Record { key, object, .. }: &&Record| {
         world.truth.final_values.contains_key(key)
             && !object.entries.is_empty()

@@ -24,6 +24,7 @@ use paged::Head;
 pub use score::Score;
 pub(crate) use trees::{Pair, Tree, Trees};
 
+use crate::api::Capability;
 use crate::causality::Entry;
 use crate::encoding::{put_varint, varint};
 use crate::limits::INDEXED_BYTES_MAX;
@@ -107,7 +108,9 @@ pub impl Kind {
     /// The field of a request or an exported line that names such a type. Clients may use `type`
     /// with other words than `hash` and `set` for purposes of their own.
     fn field_for(name: &str) -> &'static str {
-        if Self::from_name(name).is_some_and(|kind| kind.feature_level() > 2) {
+        if Self::from_name(name)
+            .is_some_and(|kind| !matches!(kind, Self::String | Self::Hash | Self::Set))
+        {
             "collection"
         } else {
             "type"
@@ -118,8 +121,8 @@ pub impl Kind {
     fn feature_level(self) -> u32 {
         match self {
             Self::String => 1,
-            Self::Hash | Self::Set => 2,
-            Self::List | Self::SortedSet | Self::Stream => 3,
+            Self::Hash | Self::Set => Capability::HashesAndSets.level(),
+            Self::List | Self::SortedSet | Self::Stream => Capability::OrderedCollections.level(),
         }
     }
 }

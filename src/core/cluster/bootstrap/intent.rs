@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::Mode;
+use crate::api::{Capability, Mode};
 use crate::causality::NodeId;
 use crate::cluster::membership::site_checks::bootstrap_conflict;
 use crate::cluster::message::CODE_MODE_DIFFERS;
-use crate::cluster::{ClusterId, Context, LEVEL_2, Layout, LayoutExt, Message, Refusal, Role};
+use crate::cluster::{ClusterId, Context, Layout, LayoutExt, Message, Refusal, Role};
 
 /// How a node was started, as far as the others must agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,11 +41,11 @@ impl Intents {
         let preferred = asked.or(cx.options.has_peer_list().then_some(cx.me));
         let (partitions, replicas) = (cx.settings.partitions, cx.settings.replicas);
         let mut layout = Layout::bootstrap(cluster, partitions, replicas, roles).at_level(level);
-        if layout.has_level_2() {
+        if layout.supports(Capability::LayoutExtension) {
             layout.extension.mode = cx.options.mode.unwrap_or_default();
             layout.extension.first_primary = preferred;
         }
-        if cx.options.redis_standalone && layout.has_level_4() {
+        if cx.options.redis_standalone && layout.supports(Capability::RedisSettings) {
             layout.begin_standalone();
         }
         layout
@@ -70,7 +70,7 @@ impl Intents {
 
     /// Tells another node how this one was started, if it was given a mode.
     pub(crate) fn send_own(&self, cx: &mut Context, node: NodeId) {
-        if cx.options.mode.is_some() && cx.highest_level_of(node) >= Some(LEVEL_2) {
+        if cx.options.mode.is_some() && cx.node_supports(node, Capability::Modes) == Some(true) {
             cx.send(node, Message::Intent(self.of(cx, cx.me)));
         }
     }

@@ -5,7 +5,7 @@
 use super::eviction::needs_upgrade;
 use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Definition, IndexChange};
-use crate::api::{BucketChange, Concurrent, Fault, Mode};
+use crate::api::{BucketChange, Capability, Concurrent, Fault, Mode};
 use crate::cluster::{Context, Layout, LayoutExt};
 use crate::hash::{BucketId, Key};
 use crate::time::Mono;
@@ -66,7 +66,7 @@ impl Layout {
     /// a masterless cluster that shows one winner and has no merge rule for the key.
     #[inline]
     pub(crate) fn orders_writes(&self, key: &Key) -> bool {
-        self.has_level_3()
+        self.supports(Capability::OrderedWrites)
             && !key.bucket.is_internal()
             && self.mode() != Mode::PrimarySecondary
             && !self.is_linearizable(key.bucket)
@@ -84,7 +84,7 @@ impl Layout {
         let id = BucketId::named(&change.name);
         let was = self.extension.linearizable.contains(&id);
         let wanted = change.linearizable.unwrap_or(was && !change.creates);
-        if wanted && !self.has_level_2() {
+        if wanted && !self.supports(Capability::Consensus) {
             let text = String::from("a linearizable bucket needs `peerage cluster upgrade` first");
             return Err(Fault::BadBucket { text });
         }
@@ -110,7 +110,7 @@ impl Layout {
         &mut self,
         Definition { bucket, index, fields, .. }: &Definition,
     ) -> Result<bool, Fault> {
-        if *index != IndexChange::default() && !self.has_level_2() {
+        if *index != IndexChange::default() && !self.supports(Capability::Search) {
             let text =
                 "search needs feature level 2; run `peerage cluster upgrade` first".to_owned();
             return Err(Fault::BadBucket { text });
@@ -119,7 +119,7 @@ impl Layout {
         let id = BucketId::named(&bucket.name);
         let choice = self.field_choice(id).after(fields);
         let has_new_fields = choice != self.field_choice(id);
-        if has_new_fields && !self.has_level_3() {
+        if has_new_fields && !self.supports(Capability::SearchFields) {
             return Err(Fault::BadBucket { text: needs_upgrade("a choice of fields") });
         }
         let has_new_index = indexes.change(id, *index)? || has_new_fields;

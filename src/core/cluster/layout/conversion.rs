@@ -2,7 +2,7 @@
 
 use crate::api::conversion::{Conversion, ConversionStep, Progress, Stage};
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Concurrent, Fault};
+use crate::api::{BucketChange, Capability, Concurrent, Fault};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, CURSOR_MARKS};
 
@@ -104,7 +104,7 @@ impl Layout {
         to_single: bool,
     ) -> Result<bool, Fault> {
         let (id, name) = (BucketId::named(&bucket.name), &bucket.name);
-        self.require_level_4("converting a bucket that has keys")?;
+        self.require(Capability::BucketConversion, "converting a bucket that has keys")?;
         if self.conversion(id).is_some_and(|it| it.to_single_partition == to_single) {
             return Ok(false);
         }

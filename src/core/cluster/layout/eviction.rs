@@ -4,7 +4,7 @@
 //! no node that has an older layout evicts or writes a key afterwards.
 
 use crate::api::search::{Definition, Step};
-use crate::api::{Fault, databases};
+use crate::api::{Capability, Fault, databases};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::BucketId;
 use crate::limits::BUCKETS_MAX;
@@ -29,7 +29,7 @@ impl Layout {
     ) -> Result<bool, Fault> {
         let id = BucketId::named(&bucket.name);
         let evicts = evict.unwrap_or(self.evicts(id) && !bucket.creates);
-        let text = if evicts && !self.has_level_3() {
+        let text = if evicts && !self.supports(Capability::Eviction) {
             needs_upgrade("an evicting bucket")
         } else if evicts && is_convergent {
             "a convergent bucket cannot evict, because a part of a counter or a set could outlive \
@@ -53,7 +53,7 @@ impl Layout {
             let text = format!("{name} is a database and cannot be removed; FLUSHDB empties it");
             return Err(Fault::BadBucket { text });
         }
-        if !self.has_level_3() {
+        if !self.supports(Capability::BucketRemoval) {
             return Err(Fault::BadBucket { text: needs_upgrade("removing a bucket") });
         }
         if !self.buckets.has(id) {

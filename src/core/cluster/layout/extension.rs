@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::Layout;
 use super::partitioning::Partitioning;
 use super::sites::Site;
 use crate::api::Mode;
@@ -68,6 +69,15 @@ pub struct Extension {
     /// Empty below level 5. The layout encodes it, after `conversions`.
     #[serde(skip)]
     pub(crate) allow_mult: BTreeSet<BucketId>,
+}
+
+impl Layout {
+    /// Whether the features of level 2 are on. Until then nothing may be written or sent that the
+    /// first release cannot read.
+    #[inline]
+    pub fn has_level_2(&self) -> bool {
+        self.feature_level >= LEVEL_2
+    }
 }
 
 #[easy_ext::ext(ExtensionExt)]

@@ -32,8 +32,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 
-use crate::api::Buckets;
 use crate::api::search::Definition;
+use crate::api::{Buckets, Capability};
 use crate::causality::{NodeId, NodeTag, Ring};
 use crate::cluster::LayoutRingExt;
 use crate::cluster::membership::identity::node_id;
@@ -43,7 +43,7 @@ pub use crate::legacy::zone::RoleExt;
 use crate::limits;
 use crate::ordering::OrderBy;
 pub use extension::ExtensionExt;
-use extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_MAX};
+use extension::{Extension, LEVEL_1, LEVEL_MAX};
 pub use sites::LayoutSitesExt;
 
 /// The default capacity of a member.
@@ -165,13 +165,6 @@ impl Layout {
         Self { feature_level, ..self }
     }
 
-    /// Whether the features of level 2 are on. Until then nothing may be written or sent that the
-    /// first release cannot read.
-    #[inline]
-    pub fn has_level_2(&self) -> bool {
-        self.feature_level >= LEVEL_2
-    }
-
     /// The next link of the chain, with nothing changed yet.
     #[must_use]
     pub fn successor(&self) -> Self {
@@ -281,22 +274,10 @@ impl Layout {
 
 #[easy_ext::ext(LayoutExt)]
 pub impl Layout {
-    /// Whether the features of level 3 are on. Until then nothing may be written or sent that the
-    /// second release cannot read. Members adopt a layout at different times, so a node checks its
-    /// own before it stores something new, even if a peer has sent it.
+    /// Whether the cluster's feature level has `capability`.
     #[inline]
-    fn has_level_3(&self) -> bool {
-        self.feature_level >= LEVEL_3
-    }
-
-    /// Whether the features of level 4 are on. The third release cannot read them.
-    fn has_level_4(&self) -> bool {
-        self.feature_level >= super::LEVEL_4
-    }
-
-    /// Whether the features of level 5 are on. The fourth release cannot read them.
-    fn has_level_5(&self) -> bool {
-        self.feature_level >= super::LEVEL_5
+    fn supports(&self, capability: Capability) -> bool {
+        capability.exists_at(self.feature_level)
     }
 
     fn is_converting(&self, bucket: BucketId) -> bool {
@@ -317,23 +298,27 @@ impl fmt::Display for ClusterId {
 
 impl Serialize for Layout {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let count = 1 + usize::from(self.has_level_2()) + 4 * usize::from(self.has_level_3());
-        let count = count + usize::from(self.has_level_4()) + usize::from(self.has_level_5());
+        let count = 1
+            + usize::from(self.supports(Capability::LayoutExtension))
+            + 4 * usize::from(self.supports(Capability::Sites));
+        let count = count
+            + usize::from(self.supports(Capability::RedisSettings))
+            + usize::from(self.supports(Capability::AllowMult));
         let mut parts = serializer.serialize_tuple(count)?;
         parts.serialize_element(&LayoutForm::from(self))?;
-        if self.has_level_2() {
+        if self.supports(Capability::LayoutExtension) {
             parts.serialize_element(&self.extension)?;
         }
-        if self.has_level_3() {
+        if self.supports(Capability::Sites) {
             parts.serialize_element(&self.extension.partitioning)?;
             parts.serialize_element(&self.extension.sites)?;
             parts.serialize_element(&self.extension.ring.sites)?;
             parts.serialize_element(&self.extension.fields)?;
         }
-        if self.has_level_4() {
+        if self.supports(Capability::RedisSettings) {
             parts.serialize_element(&(&self.extension.redis, &self.extension.conversions))?;
         }
-        if self.has_level_5() {
+        if self.supports(Capability::AllowMult) {
             parts.serialize_element(&self.extension.allow_mult)?;
         }
         parts.end()
@@ -363,21 +348,21 @@ impl<'de> Visitor<'de> for LayoutVisitor {
             return Err(A::Error::custom("the layout has an unknown feature level"));
         }
         let mut layout = Layout::try_from(form).map_err(A::Error::custom)?;
-        if layout.has_level_2() {
+        if layout.supports(Capability::LayoutExtension) {
             layout.extension = parts.next_element()?.ok_or_else(truncated)?;
         }
-        if layout.has_level_3() {
+        if layout.supports(Capability::Sites) {
             layout.extension.partitioning = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.sites = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.ring.sites = parts.next_element()?.ok_or_else(truncated)?;
             layout.extension.fields = parts.next_element()?.ok_or_else(truncated)?;
             layout.check_sites().map_err(A::Error::custom)?;
         }
-        if layout.has_level_4() {
+        if layout.supports(Capability::RedisSettings) {
             (layout.extension.redis, layout.extension.conversions) =
                 parts.next_element()?.ok_or_else(truncated)?;
         }
-        if layout.has_level_5() {
+        if layout.supports(Capability::AllowMult) {
             layout.extension.allow_mult = parts.next_element()?.ok_or_else(truncated)?;
         }
         layout.extension.ring.check(&layout).map_err(A::Error::custom)?;
@@ -482,7 +467,8 @@ impl LayoutForm {
         if self.epoch == 0 {
             return Err("the layout has epoch 0");
         }
-        let has_sites = self.feature_level >= LEVEL_3 && self.replicas <= limits::REPLICA_SET_MAX;
+        let has_sites = Capability::Sites.exists_at(self.feature_level)
+            && self.replicas <= limits::REPLICA_SET_MAX;
         let factor =
             if has_sites { self.replicas.min(limits::REPLICAS_MAX) } else { self.replicas };
         if !ring_is_valid(self.partitions, factor) {

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::api::search::{Definition, Step};
-use crate::api::{Fault, Mode, PlacedBucket};
+use crate::api::{Capability, Fault, Mode, PlacedBucket};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::BucketId;
 
@@ -86,7 +86,7 @@ impl Layout {
         }
         let allows_mult = self.allows_mult_after(definition)?;
         let evicts = self.evicts_after(definition, is_convergent)?;
-        if (is_single || is_convergent) && !self.has_level_3() {
+        if (is_single || is_convergent) && !self.supports(Capability::BucketKinds) {
             let policy = if is_single { "single-partition" } else { "convergent" };
             return refuse(format!(
                 "a {policy} bucket needs feature level 3; upgrade every node, then run \

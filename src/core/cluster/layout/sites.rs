@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Layout, Owners, Role, RoleExt, placement};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
 use crate::hash::PartitionId;
@@ -79,7 +80,7 @@ impl Layout {
 
     /// Whether a change of expiry names its origin (`causality/renewal.rs`).
     pub(crate) fn has_renewals(&self) -> bool {
-        self.names_sites() && self.has_level_4()
+        self.names_sites() && self.supports(Capability::SiteRenewals)
     }
 
     /// The names of all sites, joined by commas.

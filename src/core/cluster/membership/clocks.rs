@@ -12,8 +12,9 @@
 use std::collections::BTreeMap;
 
 use super::round_trips::{RoundTrips, Samples};
+use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Context, Message, Severity};
+use crate::cluster::{Context, LayoutExt, Message, Severity};
 use crate::limits::{CLOCK_SKEW_MS_MAX, CLOCK_WARNING_MS};
 use crate::ordering::{CollectMap, OrderBy};
 use crate::time::{ClockCheck, ClockRange, MedianClock, Mono, Now};
@@ -156,7 +157,7 @@ impl Clocks {
         }
         self.next_round = now.plus_ms(ROUND_MS);
         self.peers.retain(|node, _| roles.contains_key(node));
-        if link.layout.has_level_2() {
+        if link.layout.supports(Capability::ClockChecks) {
             let mut requests = 0;
             for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
                 let peer = self.peers.entry(node).or_default();
@@ -230,7 +231,7 @@ impl Clocks {
         // With two members neither can be suspect, but purges must wait for the peer's clock.
         let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
         let may_be_judged = (members > majority || is_alone)
-            && cx.is_at_level_2()
+            && cx.supports(Capability::ClockChecks)
             && agreeing + 1 < majority
             && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
         let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };

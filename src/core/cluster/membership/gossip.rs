@@ -20,10 +20,13 @@ use rand::seq::IndexedRandom;
 
 use super::facts::{Facts, GOSSIP_PEERS, Learned};
 use super::failure::detector::FailureDetector;
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::message::{Fact, GossipDelta, GossipVersion};
 use crate::cluster::ring::{Report, Room};
-use crate::cluster::{Context, Digests, Hello, LayoutHash, LayoutRingExt, Message, Role};
+use crate::cluster::{
+    Context, Digests, Hello, LayoutExt, LayoutHash, LayoutRingExt, Message, Role,
+};
 use crate::hash::PartitionId;
 use crate::time::Mono;
 
@@ -96,7 +99,7 @@ impl Gossip {
         for fact in [addresses, Fact::Layout { epoch, hash }] {
             self.facts.publish(cx.me, cx.generation, fact);
         }
-        let layout = cx.chain.layout().filter(|it| it.has_level_2());
+        let layout = cx.chain.layout().filter(|layout| layout.supports(Capability::RingReports));
         if let (Some(report), Some(layout)) = (&mut self.own_report, layout) {
             report.room = self.own_room;
             self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
@@ -208,7 +211,10 @@ impl Gossip {
 
     /// Journals the addresses if they have changed.
     pub(crate) fn store_addresses(&mut self, cx: &mut Context) {
-        let Some(link) = cx.chain.newest().filter(|_| cx.is_at_level_2()) else { return };
+        let Some(link) = cx.chain.newest().filter(|_| cx.supports(Capability::StoredAddresses))
+        else {
+            return;
+        };
         let mut moved = Moved::new();
         for (&node, role) in &link.layout.roles {
             let (peer, client) = self.addresses_of(node, role);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::Mode;
+use crate::api::{Capability, Mode};
 use crate::causality::NodeId;
 use crate::cluster::message::{CODE_BAD_SITE, CODE_SITE_DIFFERS};
 use crate::cluster::ring::{CODE_CHANGE_RUNNING, CODE_NOT_UPGRADED};
 use crate::cluster::{
-    Context, LEVEL_3, Layout, LayoutExt, LayoutSitesExt, Refusal, Role, RoleExt, SITE_DEFAULT,
+    Context, Layout, LayoutExt, LayoutSitesExt, Refusal, Role, RoleExt, SITE_DEFAULT,
 };
 use crate::limits::{REPLICA_SET_MAX, SITES_MAX};
 
@@ -37,7 +37,7 @@ pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Opti
         None
     } else if cx.options.mode == Some(Mode::PrimarySecondary) {
         Some(format!("cannot bootstrap: {NEEDS_MASTERLESS}"))
-    } else if levels.fold(cx.options.bootstrap_level, u32::min) < LEVEL_3 {
+    } else if !Capability::Sites.exists_at(levels.fold(cx.options.bootstrap_level, u32::min)) {
         Some(String::from(
             "cannot bootstrap: sites need feature level 3; run this release on every node, or \
              start all of them without --site",
@@ -53,7 +53,7 @@ pub(crate) fn bootstrap_conflict(cx: &Context, nodes: &BTreeSet<NodeId>) -> Opti
 }
 
 /// The refusal of a node with a site by a cluster below feature level 3.
-pub(crate) fn needs_level_3(site: &str) -> Refusal {
+pub(crate) fn sites_need_upgrade(site: &str) -> Refusal {
     let text = format!(
         "this node is in site {site}, and sites need feature level 3; run this release on every \
          member and then `peerage cluster upgrade`, or start this node without --site"
@@ -64,8 +64,8 @@ pub(crate) fn needs_level_3(site: &str) -> Refusal {
 /// Why a node may not join in its site. With `replaces`, it takes the place of its namesake.
 pub(crate) fn join_objection(layout: &Layout, role: &Role, replaces: bool) -> Option<Refusal> {
     let (name, site) = (&role.name, role.site());
-    if site != SITE_DEFAULT && !layout.has_level_3() {
-        return Some(needs_level_3(site));
+    if site != SITE_DEFAULT && !layout.supports(Capability::Sites) {
+        return Some(sites_need_upgrade(site));
     }
     if site != SITE_DEFAULT && layout.mode() == Mode::PrimarySecondary {
         return Some(Refusal::new(CODE_BAD_SITE, NEEDS_MASTERLESS));

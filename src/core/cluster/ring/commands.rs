@@ -9,10 +9,10 @@ use super::{
     CODE_MEMBER_DOWN, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_NOT_UPGRADED, CODE_OLD_MEMBER,
     CODE_UNKNOWN_MEMBER, Command, MemberPlan, Plan, RingView, SitePlan,
 };
-use crate::api::Mode;
+use crate::api::{Capability, Mode};
 use crate::causality::NodeId;
 use crate::cluster::{
-    LEVEL_4, LEVEL_MAX, Layout, LayoutAdviceExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
+    LEVEL_MAX, Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, Owners, Refusal,
     RoleExt, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
@@ -38,7 +38,7 @@ impl RingView<'_> {
             return Err(Refusal::new(CODE_NO_CLUSTER, text));
         };
         let now = &*link.layout;
-        if !now.has_level_2() && !matches!(command, Command::Upgrade { .. }) {
+        if !now.supports(Capability::RingChanges) && !matches!(command, Command::Upgrade { .. }) {
             return Err(not_upgraded());
         }
         let mut next = now.successor();
@@ -92,7 +92,7 @@ impl RingView<'_> {
             };
             return Err(Refusal::new(CODE_OLD_MEMBER, text));
         }
-        let had_fixed_ring = !next.has_level_2();
+        let had_fixed_ring = !next.supports(Capability::RingChanges);
         next.upgrade();
         let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
         plan.warnings.push("earlier releases cannot run on this cluster afterwards".into());
@@ -268,7 +268,7 @@ impl RingView<'_> {
             "{needed} of the {voters} voters must agree, and {} cannot be reached; bring them back",
             names.join(", ")
         );
-        if layout.has_level_2() {
+        if layout.supports(Capability::RingChanges) {
             let is_one_site = down.iter().all(|&node| layout.same_site(node, down[0]));
             let command = match self.dead_site_of(layout, down[0]).filter(|_| is_one_site) {
                 Some(site) => format!("peerage cluster remove-site {site} --force"),
@@ -288,7 +288,8 @@ impl RingView<'_> {
         if silent.is_empty() {
             // A node of an earlier release answers ballots only if it is a voter.
             survivors.retain(|&node| {
-                now.voters.contains(&node) || self.cx.highest_level_of(node) >= Some(LEVEL_4)
+                now.voters.contains(&node)
+                    || self.cx.node_supports(node, Capability::NonVoterBallots) == Some(true)
             });
             return Ok(survivors);
         }

@@ -5,11 +5,12 @@ use serde::{Deserialize, Serialize};
 use super::commands::{check_copies, member, not_upgraded};
 use super::state::Departure;
 use super::{CODE_MEMBER_ALIVE, CODE_UNKNOWN_MEMBER, RingView};
+use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::membership::site_checks::needs_level_3;
+use crate::cluster::membership::site_checks::sites_need_upgrade;
 use crate::cluster::{
-    Context, Health, LEVEL_1, LEVEL_2, LEVEL_3, Layout, LayoutRingExt, LayoutSitesExt, Message,
-    Refusal, Role, SITE_DEFAULT,
+    Context, Health, Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Message, Refusal, Role,
+    SITE_DEFAULT,
 };
 
 /// How a node wants to join. See [`Options`](crate::cluster::Options).
@@ -32,12 +33,12 @@ pub(crate) fn join_request(cx: &Context, member: NodeId) -> Result<Message, Refu
     let options = JoinOptions { auto_join, replace };
     let site = cx.settings.site();
     // An earlier release would take the site for a part of the zone.
-    if site != SITE_DEFAULT && cx.highest_level_of(member).is_some_and(|level| level < LEVEL_3) {
-        return Err(needs_level_3(site));
+    if site != SITE_DEFAULT && cx.node_supports(member, Capability::Sites) == Some(false) {
+        return Err(sites_need_upgrade(site));
     }
-    match cx.highest_level_of(member) {
-        Some(LEVEL_1) if replace => Err(not_upgraded()),
-        Some(LEVEL_2..) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
+    match cx.node_supports(member, Capability::RingChanges) {
+        Some(false) if replace => Err(not_upgraded()),
+        Some(true) if options != JoinOptions::default() => Ok(Message::JoinAs(options)),
         Some(_) | None => Ok(Message::JoinRequest),
     }
 }
@@ -49,7 +50,7 @@ impl RingView<'_> {
         layout: &Layout,
         name: &str,
     ) -> Result<Option<String>, Refusal> {
-        if !layout.has_level_2() {
+        if !layout.supports(Capability::RingChanges) {
             return Err(not_upgraded());
         }
         let old = member(layout, name).map_err(|Refusal { text, .. }| {
@@ -90,13 +91,16 @@ impl Layout {
         unix_ms: u64,
     ) {
         let old = member(self, &role.name).ok().filter(|_| options.replace);
-        if self.has_level_2() {
+        if self.supports(Capability::RingChanges) {
             role.capacity = 0;
         }
         self.roles.insert(node, role);
         self.update_sites();
         let stores = self.wanted_replicas(self.site_of(node)) > 0;
-        if self.has_level_2() && stores && (options.auto_join || options.replace) {
+        if self.supports(Capability::RingChanges)
+            && stores
+            && (options.auto_join || options.replace)
+        {
             self.extension.ring.joining.insert(node);
         }
         if let Some((old, role)) = old.and_then(|old| Some((old, self.roles.get_mut(&old)?))) {

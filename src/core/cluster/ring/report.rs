@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Room;
+use crate::api::Capability;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 use crate::limits::PARTITIONS_MAX;
@@ -123,12 +124,12 @@ impl Report {
     pub(in crate::cluster) fn readable_in(&self, layout: &Layout) -> Self {
         let is_known = match self.obstacle {
             Obstacle::None | Obstacle::HoldsHints => true,
-            Obstacle::DiskFull | Obstacle::MemoryFull => layout.has_level_3(),
-            Obstacle::Behind => layout.has_level_4(),
+            Obstacle::DiskFull | Obstacle::MemoryFull => layout.supports(Capability::HealthReports),
+            Obstacle::Behind => layout.supports(Capability::LagReports),
         };
         Self {
             obstacle: if is_known { self.obstacle } else { Obstacle::None },
-            room: self.room.filter(|_| layout.has_level_5()),
+            room: self.room.filter(|_| layout.supports(Capability::RoomReports)),
             ..self.clone()
         }
     }

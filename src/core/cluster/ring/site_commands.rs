@@ -12,7 +12,7 @@ use super::{
     CODE_BAD_REPLICAS, CODE_LAST_COPY, CODE_MEMBER_ALIVE, CODE_MEMBER_DOWN, CODE_NOT_UPGRADED,
     CODE_UNKNOWN_SITE, Plan, RingView,
 };
-use crate::api::Consistency;
+use crate::api::{Capability, Consistency};
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Refusal, SiteId};
 use crate::hash::BucketId;
@@ -174,7 +174,7 @@ pub impl Layout {
 }
 
 fn site(layout: &Layout, name: &str) -> Result<SiteId, Refusal> {
-    if !layout.has_level_3() {
+    if !layout.supports(Capability::Sites) {
         let text = "sites need feature level 3; run `peerage cluster upgrade` first";
         return Err(Refusal::new(CODE_NOT_UPGRADED, text));
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, Owners, SITE_DEFAULT, SiteId};
 use crate::hash::PartitionId;
@@ -164,7 +165,7 @@ impl Layout {
     }
 
     fn reconciles_short_sets(&self) -> bool {
-        self.has_level_4() && !self.has_sites()
+        self.supports(Capability::SurvivorReconciliation) && !self.has_sites()
     }
 
     /// How many replicas must promise a ballot of a partition's log, or be the sources of its copy:
@@ -285,7 +286,10 @@ impl RingState {
         if !self.joining.iter().chain(self.leaving.keys()).chain(successors).all(is_member) {
             return Err("a ring change names a node that is no member");
         }
-        if self.replicas.is_some() && layout.has_level_3() && layout.resize().is_none() {
+        if self.replicas.is_some()
+            && layout.supports(Capability::Sites)
+            && layout.resize().is_none()
+        {
             return Err("a ring change names a site that has no members");
         }
         let Some(change) = &self.change else {

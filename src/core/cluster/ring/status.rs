@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::state::Stage;
 use super::{ChangeStatus, MemberStatus, Obstacle, Report, RingView, Status};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, RoleExt};
 use crate::ordering::OrderBy;
@@ -23,8 +24,9 @@ impl RingView<'_> {
             layout.roles.keys().map(|&node| self.member_status(layout, node)).collect();
         members.order_by(|one, other| one.name.cmp(&other.name));
         // At feature level 1 the other members send no reports.
-        let reports =
-            |node: NodeId| node == self.cx.me || layout.has_level_2() && self.cx.is_up(node);
+        let reports = |node: NodeId| {
+            node == self.cx.me || layout.supports(Capability::RingReports) && self.cx.is_up(node)
+        };
         let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
@@ -60,7 +62,9 @@ impl RingView<'_> {
             "joining"
         } else if ring.joining.contains(&node) {
             "queued"
-        } else if role.capacity > 0 && (layout.has_level_2() || layout.owned_by(node) > 0) {
+        } else if role.capacity > 0
+            && (layout.supports(Capability::RingChanges) || layout.owned_by(node) > 0)
+        {
             "owner"
         } else {
             "standby"
@@ -116,7 +120,7 @@ impl RingView<'_> {
         }
         // A handover waits for full members only if no owner of a partition has room.
         let is_excused = |node: &NodeId| {
-            layout.has_level_5()
+            layout.supports(Capability::HandoverSkipsFullOwners)
                 && layout.stage() == Some(Stage::Moved)
                 && self.report_of(*node).is_some_and(Report::is_full)
         };
@@ -173,7 +177,8 @@ impl RingView<'_> {
         };
         let way_out = if layout.stage() == Some(Stage::Joint) {
             ", or run `peerage cluster cancel`"
-        } else if layout.stage().is_some() && !layout.has_level_5() {
+        } else if layout.stage().is_some() && !layout.supports(Capability::HandoverSkipsFullOwners)
+        {
             ", or run `peerage cluster upgrade`"
         } else {
             ""

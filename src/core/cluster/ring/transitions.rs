@@ -5,10 +5,11 @@ use std::mem;
 
 use super::Report;
 use super::state::{Change, Departure, OtherTable, Stage, meets_every_majority};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::{
-    CAPACITY_DEFAULT, Extension, LEVEL_1, LEVEL_MAX, Layout, LayoutExt, LayoutRingExt,
-    LayoutSitesExt, Owners, SITE_DEFAULT, SiteId,
+    CAPACITY_DEFAULT, Extension, LEVEL_MAX, Layout, LayoutExt, LayoutRingExt, LayoutSitesExt,
+    Owners, SITE_DEFAULT, SiteId,
 };
 use crate::limits::REPLICAS_MAX;
 use crate::ordering::CollectMap;
@@ -21,7 +22,8 @@ impl Layout {
         if planted(ExtraBug::UpgradeResetsSettings) {
             self.extension = Extension::default();
         }
-        if mem::replace(&mut self.feature_level, LEVEL_MAX) > LEVEL_1 {
+        let old_level = mem::replace(&mut self.feature_level, LEVEL_MAX);
+        if Capability::RingChanges.exists_at(old_level) {
             return;
         }
         let owners: BTreeSet<NodeId> = self.table.iter().flatten().copied().collect();
@@ -202,7 +204,7 @@ impl Layout {
 
     /// Records the partitions whose surviving replicas do not meet every majority without `dead`.
     fn note_majority_losses(&mut self, dead: &BTreeSet<NodeId>) {
-        if !self.has_level_3() {
+        if !self.supports(Capability::MajorityLosses) {
             return;
         }
         let ring = &mut self.extension.ring;

@@ -2,11 +2,12 @@
 
 use super::Report;
 use super::room::Room;
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::membership::failure::detector::FailureDetector;
 use crate::cluster::membership::gossip::Gossip;
 use crate::cluster::membership::rollback::RollbackDetector;
-use crate::cluster::{Context, Health, Layout, LayoutRingExt};
+use crate::cluster::{Context, Health, Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 
 /// A read-only view of the members, which judges commands and describes the ring.
@@ -65,7 +66,8 @@ impl<'a> RingView<'a> {
         }
         // At feature level 1 the other members send no reports.
         let is_behind = self.report_of(node).is_some_and(|report| report.is_behind(layout));
-        layout.has_level_2() && self.has_just_started(node) || is_behind && self.cx.is_up(node)
+        layout.supports(Capability::RingReports) && self.has_just_started(node)
+            || is_behind && self.cx.is_up(node)
     }
 
     /// Those of a partition's `replicas` that count as copies. If all that serve are catching up,

@@ -81,11 +81,9 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use super::commands::{Command, read, write};
 use super::eval::Keyspace;
 use super::{Arguments, Refusal, Value, error};
+use crate::api::Capability;
 use crate::encoding::Hex;
 use sandbox::Script;
-
-/// The feature level from which a result may hold types that only RESP3 has.
-const TYPES_FEATURE_LEVEL: u32 = 3;
 
 /// The error for an EVALSHA of a script that is not cached. Clients then send the source.
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
@@ -154,7 +152,7 @@ fn call(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Result<Value, 
     }
     let (bucket, may_write) = (arguments.bucket, declared.unwrap_or(!is_read_only));
     let mut result = Script { source, keys, arguments: values, bucket, may_write }.run(keyspace)?;
-    if keyspace.feature_level() < TYPES_FEATURE_LEVEL {
+    if !keyspace.supports(Capability::Resp3Results) {
         result.remove_types();
     }
     Ok(result)

@@ -4,13 +4,12 @@
 use super::{Context, OperationId};
 use crate::api::collection::KindExt;
 use crate::api::{
-    Attempt, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply, Request,
-    RequestId, Settled, WriteContext,
+    Attempt, Capability, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply,
+    Request, RequestId, Settled, WriteContext, needs_level,
 };
 use crate::causality::{Object, PartitionClock, decode_context};
-use crate::cluster::{Layout, LayoutExt};
+use crate::cluster::LayoutExt;
 use crate::hash::{Key, PartitionId};
-use crate::redis::needs_level;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
 use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
@@ -147,7 +146,7 @@ pub(crate) fn ask_for_outcome(
     (id, key, left_ms): (RequestId, Key, u32),
     plain: Option<Settled>,
 ) {
-    let has_log = cx.view.layout().is_some_and(Layout::has_level_2);
+    let has_log = cx.view.supports(Capability::Consensus);
     match (cx.view.place(&key), plain) {
         (_, Some(plain)) if !has_log || plain.known == Known::Applied => {
             cx.answer(origin, Seq(0), Reply::Outcome(plain));
@@ -166,7 +165,7 @@ pub(crate) fn build_job(
     origin: Origin,
     request: Request,
 ) -> Result<(KeyPlacement, Job), Fault> {
-    let layout = cx.view.upgraded_layout("a conditional write")?;
+    let layout = cx.view.upgraded_layout(Capability::Consensus, "a conditional write")?;
     if let Op::Conditional(command) = &request.op
         && let Command::SetCollection { kind, .. } = **command
         && kind.feature_level() > layout.feature_level
@@ -176,17 +175,17 @@ pub(crate) fn build_job(
     }
     if let Op::Conditional(command) = &request.op
         && matches!(**command, Command::GetPart(_) | Command::SetPart(_))
-        && !layout.has_level_3()
+        && !layout.supports(Capability::PagedCollections)
     {
-        return Err(needs_level(String::from("a collection in parts"), 3));
+        return Err(Capability::PagedCollections.refusal("a collection in parts"));
     }
     if let Op::Conditional(command) = &request.op
         && let Command::Snapshot(snapshot) = &**command
-        && snapshot.feature_level() > layout.feature_level
+        && !layout.supports(snapshot.capability())
     {
-        return Err(needs_level(String::from("a snapshot"), snapshot.feature_level()));
+        return Err(snapshot.capability().refusal("a snapshot"));
     }
-    let assigns_ids = layout.has_level_3();
+    let assigns_ids = layout.supports(Capability::RecentResults);
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
     let place = place_all(cx, origin, &request.op)?;

@@ -1,7 +1,7 @@
 //! The timestamps of writes, by the rules in `replica/clocks.rs`.
 
 use super::context::Context;
-use crate::api::{Expiry, Fault, Op};
+use crate::api::{Capability, Expiry, Fault, Op};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
@@ -29,7 +29,7 @@ impl Context<'_> {
     }
 
     fn follows_fastest_clock(&self) -> bool {
-        self.view.has_level_3() && !planted(ExtraBug::SetTrustsOwnClock)
+        self.view.supports(Capability::OrderedWrites) && !planted(ExtraBug::SetTrustsOwnClock)
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

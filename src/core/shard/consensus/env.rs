@@ -8,6 +8,7 @@ use super::log::stored::value_bytes_min;
 use super::page_cache::PageCache;
 use super::quorums::Quorums;
 use super::snapshots::Snapshots;
+use crate::api::Capability;
 use crate::causality::{Dot, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::BATCH_KEYS_MAX;
@@ -76,7 +77,7 @@ impl Env<'_, '_> {
 
     /// Whether values name their rounds, so that plain writes can outlast them.
     pub(super) fn names_rounds(&self) -> bool {
-        !self.quorums.has_primary && self.cx.view.has_level_5()
+        !self.quorums.has_primary && self.cx.view.supports(Capability::NamedRounds)
     }
 
     /// The length from which a vote shares a payload with the record that applies it.

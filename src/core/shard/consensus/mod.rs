@@ -98,9 +98,9 @@ mod undo;
 use std::collections::BTreeSet;
 use std::mem;
 
-use crate::api::Replication;
+use crate::api::{Capability, Replication};
 use crate::causality::NodeId;
-use crate::cluster::Layout;
+use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, LOG_QUEUE_REQUESTS_MAX};
 use crate::marks::sometimes;
@@ -285,7 +285,7 @@ impl Consensus {
 
     /// There is a new view: partitions may have come or gone, and leaders may be unreachable.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
-        if !cx.view.layout().is_some_and(Layout::has_level_2) {
+        if !cx.view.supports(Capability::Consensus) {
             return;
         }
         let has_started = mem::replace(&mut self.has_started, true);
@@ -300,7 +300,8 @@ impl Consensus {
             // A stored record may say that this replica must ask for its vote.
             let is_unread = !has_started && cx.table.count(partition, ACCEPTOR_BUCKET) > 0;
             if is_unread
-                && (quorums.has_doubts() || quorums.recovers_guards() && cx.view.has_level_5())
+                && (quorums.has_doubts()
+                    || quorums.recovers_guards() && cx.view.supports(Capability::NamedRounds))
                 && let Some(owned) = cx.partitions.owned_mut(partition)
             {
                 owned.doubt.is_total = true;
@@ -434,7 +435,7 @@ impl Consensus {
 /// The quorums of a partition's log, if this shard is one of its replicas.
 #[inline]
 fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'a>> {
-    cx.view.layout().filter(|layout| layout.has_level_2())?;
+    cx.view.layout().filter(|layout| layout.supports(Capability::Consensus))?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member =
         quorums.current.contains(&me) || quorums.target.is_some_and(|it| it.contains(&me));

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::env::Env;
 use super::page_cache::WrittenPages;
+use crate::api::Capability;
 use crate::api::collection::paged::{Miss, PageId, Patched, StoredPage, next_patch};
 use crate::causality::{ActorExt, Object};
 use crate::hash::{Key, Token};
@@ -146,7 +147,8 @@ impl Env<'_, '_> {
 
     /// Puts the pages that a round has written into the cache, and returns their records.
     pub(super) fn seal_pages(&mut self, written: WrittenPages) -> Pages {
-        let (mut records, has_patches) = (Pages::new(), self.cx.view.has_level_4());
+        let (mut records, has_patches) =
+            (Pages::new(), self.cx.view.supports(Capability::PagePatches));
         for (id, page) in written {
             let (patch_id, bytes) =
                 (id.patch().filter(|_| has_patches), page.as_ref().map(StoredPage::bytes));

@@ -36,6 +36,7 @@
 //! every old owner, or a dead one could never be removed. If both sets have at least three
 //! replicas, one failure thus leaves a quorum in every stage.
 
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
@@ -131,7 +132,7 @@ impl<'a> Quorums<'a> {
 
     /// Whether the replica set is not changing, and all nodes know the short ways to a decision.
     pub(super) fn allows_shortcuts(&self) -> bool {
-        self.layout.has_level_4() && !self.is_changing
+        self.layout.supports(Capability::ConsensusShortcuts) && !self.is_changing
     }
 
     pub(super) fn majority(&self) -> usize {

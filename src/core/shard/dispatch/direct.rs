@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Shard;
 use crate::api::collection::Kind;
-use crate::api::{Expiry, Policy, Reply, RequestId, WriteContext, databases};
+use crate::api::{Capability, Expiry, Policy, Reply, RequestId, WriteContext, databases};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
@@ -56,7 +56,7 @@ impl Shard {
             return false;
         };
         self.shared.clocks.advance(now);
-        layout.has_level_3()
+        layout.supports(Capability::OrderedWrites)
             && !view.has_primary()
             && view.refused.is_none()
             && !self.features.bootstrap.is_awaited

@@ -4,7 +4,8 @@ use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{
-    Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request, functions_bucket,
+    Capability, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
+    functions_bucket,
 };
 use crate::causality::NodeId;
 use crate::cluster::RefusedRequests;
@@ -217,7 +218,7 @@ fn check_session(view: &ShardView, request: &Request) -> Result<(), Fault> {
 /// Refuses a write to a numbered database while nodes of the first release may be members, and
 /// the keys of the functions while older nodes do not know their bucket.
 fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
-    let Some(layout) = view.layout().filter(|_| !view.has_level_5()) else {
+    let Some(layout) = view.layout().filter(|_| !view.supports(Capability::Functions)) else {
         return Ok(());
     };
     let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
@@ -226,7 +227,7 @@ fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
         return if is_keyless { Ok(()) } else { Err(Fault::NoBucket) };
     }
     if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {
-        view.upgraded_layout("a write to the databases 1 to 15")?;
+        view.upgraded_layout(Capability::Databases, "a write to the databases 1 to 15")?;
     }
     Ok(())
 }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::eviction::levels;
-use crate::api::{Consistency, Expiry, Op, Request, WriteContext};
+use crate::api::{Capability, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::NodeId;
-use crate::cluster::{Layout, View};
+use crate::cluster::{Layout, LayoutExt, View};
 use crate::hash::{BucketId, PartitionId};
 use crate::planted::{ExtraBug, planted};
 use crate::shard::replica::{Condition, Duty};
@@ -92,7 +92,7 @@ impl<'a> Forecast<'a> {
 
     /// For the commands that always use the consensus log.
     pub(crate) fn of_logs(&self) -> Option<Shortage> {
-        self.shortage(&[Need::Log], &|_| self.layout.has_level_2())
+        self.shortage(&[Need::Log], &|_| self.layout.supports(Capability::Consensus))
     }
 
     /// For reads and writes at the level of a bucket's policy.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::ring::{Rebuilds, Ring};
 use super::{AntiEntropy, BatchLocks, holds, undo};
+use crate::api::Capability;
 use crate::causality::{Actor, NodeId, PartitionClock};
 use crate::cluster::ring::Stage;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
@@ -184,7 +185,10 @@ impl Ownership {
             partition.resume_minting(last);
         }
         partition.former_clock = self.last_clocks.remove(&id).filter(|_| !is_complete);
-        if !is_complete && layout.must_receive(view.me, id) && cx.view.has_level_5() {
+        if !is_complete
+            && layout.must_receive(view.me, id)
+            && cx.view.supports(Capability::ClaimedEvents)
+        {
             partition.claimed = self.recovered.get(&id).cloned().map(Box::new);
         }
         cx.partitions.own(partition);

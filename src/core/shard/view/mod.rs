@@ -12,7 +12,7 @@ mod sites;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::api::{Fault, Merge, Mode};
+use crate::api::{Capability, Fault, Merge, Mode};
 use crate::causality::{NodeId, Overwrite};
 use crate::cluster::{
     Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, Phase, RefusedRequests, View,
@@ -187,10 +187,14 @@ impl ShardView {
         layout.fallbacks_in(partition, layout.site_of(me))
     }
 
-    /// The layout, if the cluster may use what was added after the first release.
-    pub(crate) fn upgraded_layout(&self, what: &str) -> Result<&Layout, Fault> {
+    /// The layout, if the cluster has `capability`, which the second release added.
+    pub(crate) fn upgraded_layout(
+        &self,
+        capability: Capability,
+        what: &str,
+    ) -> Result<&Layout, Fault> {
         let layout = self.require_layout()?;
-        if layout.has_level_2() {
+        if layout.supports(capability) {
             return Ok(layout);
         }
         Err(Fault::NotSupported {
@@ -219,7 +223,7 @@ impl ShardView {
 
     /// The losers that expire with a plain write of a key, unless it keeps them.
     pub(crate) fn overwrite(&self, key: &Key) -> Overwrite {
-        if self.has_level_5() && !key.bucket.is_internal() {
+        if self.supports(Capability::LosersExpire) && !key.bucket.is_internal() {
             Overwrite::AllValues
         } else if self.orders_writes(key) {
             Overwrite::LogValues
@@ -240,21 +244,17 @@ impl ShardView {
         self.layout().is_some_and(|layout| layout.is_linearizable(bucket))
     }
 
-    pub(crate) fn has_level_3(&self) -> bool {
-        self.layout().is_some_and(Layout::has_level_3)
-    }
-
-    pub(crate) fn has_level_4(&self) -> bool {
-        self.layout().is_some_and(Layout::has_level_4)
-    }
-
-    pub(crate) fn has_level_5(&self) -> bool {
-        self.layout().is_some_and(Layout::has_level_5)
+    /// Whether the cluster has `capability`. A node without a layout has none.
+    #[inline]
+    pub(crate) fn supports(&self, capability: Capability) -> bool {
+        self.layout().is_some_and(|layout| layout.supports(capability))
     }
 
     /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
     pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
-        let is_known = || self.has_level_4() || planted(ExtraBug::NewMessageBeforeUpgrade);
+        let is_known = || {
+            self.supports(Capability::SettledRequests) || planted(ExtraBug::NewMessageBeforeUpgrade)
+        };
         if is_needed && is_known() { Message::Settled(Box::new(request)) } else { request }
     }
 

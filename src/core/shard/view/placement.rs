@@ -5,7 +5,7 @@
 //! coordinator may not have had the newest layout.
 
 use super::{ShardView, conversion};
-use crate::api::{Command, Expiry, Fault, Op, PlacedBucket};
+use crate::api::{Capability, Command, Expiry, Fault, Op, PlacedBucket};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
 
@@ -23,7 +23,8 @@ impl ShardView {
         }
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let mut keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
-        let is_foreign = matches!(op, Op::Expire { .. }) || !self.has_level_4() && has_ttl(op);
+        let is_foreign = matches!(op, Op::Expire { .. })
+            || !self.supports(Capability::ConvergentExpiry) && has_ttl(op);
         let fits = |key: &Key| !layout.is_convergent(key.bucket) || !is_foreign;
         keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }

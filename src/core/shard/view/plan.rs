@@ -36,9 +36,8 @@
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::size::Size;
-use crate::api::{Command, Consistency, Expiry, Op, Request, WriteContext};
+use crate::api::{Capability, Command, Consistency, Expiry, Op, Request, WriteContext};
 use crate::causality::{ActorExt, Object};
-use crate::cluster::Layout;
 use crate::hash::Key;
 use crate::planted::{Bug, ExtraBug, planted};
 
@@ -114,7 +113,7 @@ pub(crate) fn plan_at_leader(
         Path::Log
     } else if let Op::Delete { key, .. } = &request.op
         && Demand::of_write(request).is_local()
-        && view.has_level_4()
+        && view.supports(Capability::LoggedLocalDeletes)
         && view.orders_writes(key)
         && (may_be_in_log() || found.dots().any(|dot| dot.actor.is_log()))
         && view.place(key).is_ok_and(|it| Quorum::majority(&it.replica_set).is_reachable(view))
@@ -146,10 +145,12 @@ fn plan_command(command: &Command, view: &ShardView) -> Path {
 
 /// Whether keys lie in several partitions, whose logs can commit together.
 fn spans<'a>(view: &ShardView, keys: impl Iterator<Item = &'a Key>) -> bool {
-    view.layout().filter(|it| it.partitions > 1 && view.has_level_5()).is_some_and(|layout| {
-        let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
-        partitions.next().is_some_and(|first| partitions.any(|other| other != first))
-    })
+    view.layout()
+        .filter(|it| it.partitions > 1 && view.supports(Capability::SpanningTransactions))
+        .is_some_and(|layout| {
+            let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
+            partitions.next().is_some_and(|first| partitions.any(|other| other != first))
+        })
 }
 
 /// The second table of this module, for a write of one key in an ordinary masterless bucket.
@@ -231,6 +232,6 @@ fn may_wait_for_log(request: &Request, view: &ShardView, place: &KeyPlacement) -
         && Demand::of_read(request).needs_majority(replicas.len());
     let has_majority = || reads_majority || Quorum::majority(replicas).is_reachable(view);
     // At `local` the plain path would succeed, and two sites could take the same old value.
-    view.layout().is_some_and(Layout::has_level_2)
+    view.supports(Capability::Consensus)
         && (writes.is_local() || writes.needs_majority(replicas.len()) && has_majority())
 }

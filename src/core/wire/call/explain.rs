@@ -4,7 +4,7 @@
 use super::Many;
 use crate::api::collection::{self, Kind};
 use crate::api::convergent::entries::is_merged;
-use crate::api::{Consistency, Explained, Fate, Op, Read, Reply, Request};
+use crate::api::{Capability, Consistency, Explained, Fate, Op, Read, Reply, Request};
 use crate::causality::{ActorExt, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
@@ -32,7 +32,7 @@ pub(in crate::wire) struct Contents {
 impl FollowUp {
     pub(super) fn of(layout: &Layout, key: &Key) -> Self {
         let is_convergent = layout.is_convergent(key.bucket);
-        let may_be_locked = layout.has_level_5() && !is_convergent;
+        let may_be_locked = layout.supports(Capability::SpanningTransactions) && !is_convergent;
         Self { is_convergent, partitions: if may_be_locked { layout.partitions } else { 0 } }
     }
 

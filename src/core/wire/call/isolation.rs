@@ -10,7 +10,7 @@
 //! bucket. A convergent bucket has no log.
 
 use super::{Call, FollowUp, Many, One, Work};
-use crate::api::{Command, Consistency, Mode, Op, Request};
+use crate::api::{Capability, Command, Consistency, Mode, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WRITE_TIMEOUT_MS;
@@ -32,7 +32,8 @@ impl Call {
         let spans = keys.any(|key| partition(key) != partition(first));
         let has_one_order = layout.mode() == Mode::PrimarySecondary
             || layout.is_single_partition(first.bucket)
-            || layout.has_level_5() && layout.is_linearizable(first.bucket);
+            || layout.supports(Capability::SpanningTransactions)
+                && layout.is_linearizable(first.bucket);
         if !(has_one_order || many.is_block() && !spans || many.combines_values(layout)) {
             return;
         }
@@ -51,7 +52,7 @@ impl Call {
     pub(in crate::wire) fn is_ordered(&self, layout: &Layout) -> bool {
         let bucket = self.requests().first().and_then(|request| request.op.bucket());
         bucket.is_some_and(|it| layout.is_linearizable(it))
-            && layout.has_level_5()
+            && layout.supports(Capability::OrderedPipelines)
             && !self.waives_order
             && !self.is_exclusive()
     }
@@ -106,7 +107,7 @@ impl Many {
             return false;
         };
         let (mut read, replicas) = (read.clone(), layout.replica_set(PartitionId(0)).len());
-        layout.has_level_5()
+        layout.supports(Capability::SpanningTransactions)
             && read.variation.is_none()
             && resolve(layout, &mut read)
             && Demand::of_read(&read).needs_majority(replicas)

@@ -3,7 +3,7 @@
 use super::{Answer, Call, One, Work};
 use crate::api::transaction::{Impact, Statement};
 use crate::api::{
-    Command, Concurrent, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request,
+    Capability, Command, Concurrent, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request,
     Transaction, WriteContext, Written,
 };
 use crate::causality::{Dot, encode_context};
@@ -80,7 +80,10 @@ impl Call {
             && request.request_id.is_none()
             && request.session.is_none()
             && request.r.or(request.w).is_none();
-        let layout = view.layout.as_deref().filter(|it| is_ordinary && it.has_level_4())?;
+        let layout = view
+            .layout
+            .as_deref()
+            .filter(|it| is_ordinary && it.supports(Capability::SharedCalls))?;
         let (key, mut role) = match &self.answer {
             _ if is_ordered => (self.shared_keys().next()?, self.ordered_role(request)?),
             Answer::Resp(answer) if answer.is_standard() => self.role(&request.op, layout)?,

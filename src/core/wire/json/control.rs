@@ -39,7 +39,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{put, put_status};
 use super::fields::bad;
-use crate::api::Fault;
+use crate::api::{Capability, Fault};
 use crate::cluster::Refusal;
 use crate::cluster::ring::{CODE_NO_CLUSTER, CODE_UNDECIDED, Command, Plan, Status};
 use crate::limits::CHANGE_TIMEOUT_MS;
@@ -273,7 +273,7 @@ pub(super) fn owns_nothing(name: &str, ring: Option<&Status>) -> String {
         _ if site.is_some_and(|site| site.advice.is_some()) => {
             String::from(", at any level but local, until its site has a replication factor")
         }
-        (Some(ring), _) if ring.feature_level == 1 => format!(
+        (Some(ring), _) if !Capability::RingChanges.exists_at(ring.feature_level) => format!(
             "; to give it a share, run `peerage cluster upgrade` and `peerage cluster add {name}`"
         ),
         (_, Some(me)) if me.state == "standby" => {

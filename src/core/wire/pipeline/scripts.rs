@@ -7,7 +7,7 @@
 
 use super::Pipeline;
 use super::locks::{Footprint, LockTable};
-use crate::api::Transaction;
+use crate::api::{Capability, Transaction};
 use crate::cluster::{Layout, LayoutExt};
 use crate::redis::Arguments;
 use crate::redis::script::{self, confinement};
@@ -29,7 +29,7 @@ impl Pipeline {
         // The calls before the first script have locked no partition, so it waits for all.
         let is_first = self.partitions.replace(layout.partitions).is_none();
         let mut footprint = if is_first { Footprint::everything() } else { declared };
-        if layout.has_level_5() && layout.partitions > 1 {
+        if layout.supports(Capability::SpanningTransactions) && layout.partitions > 1 {
             let Some(scripts) = fingerprint(transaction) else { return Footprint::everything() };
             footprint.unproven = (!self.confined.contains(&scripts)).then_some(scripts);
         }

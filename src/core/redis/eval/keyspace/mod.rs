@@ -22,7 +22,7 @@ use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
-use crate::api::{Expiry, Fault, PlacedBucket, Rejection};
+use crate::api::{Capability, Expiry, Fault, PlacedBucket, Rejection};
 use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
@@ -242,6 +242,10 @@ impl<'k> Keyspace<'k> {
             .map(|(key, state)| (key, state.stored.as_ref().map(Stored::kind)))
     }
 
+    pub(in crate::redis) fn supports(&self, capability: Capability) -> bool {
+        capability.exists_at(self.feature_level())
+    }
+
     pub(in crate::redis) fn feature_level(&self) -> u32 {
         self.environment.feature_level
     }
@@ -287,7 +291,7 @@ impl<'k> Keyspace<'k> {
 
     /// A limit in bytes, which below feature level 5 is that of a batch.
     pub(super) fn limit(&self, bytes: usize) -> usize {
-        if self.environment.feature_level < 5 { BATCH_BYTES_MAX } else { bytes }
+        if self.supports(Capability::LargeTransactions) { bytes } else { BATCH_BYTES_MAX }
     }
 
     /// Fails if the changed values are more than one transaction may write.
@@ -317,7 +321,7 @@ impl<'k> Keyspace<'k> {
 
     /// The subscribers that the published message with this index will reach.
     pub(in crate::redis) fn receivers(&mut self, index: usize) -> i64 {
-        if self.environment.feature_level < 5 {
+        if !self.supports(Capability::ReceiverCounts) {
             return 0;
         }
         self.audience.get_or_insert_default().count(&self.published[index].0)

@@ -6,17 +6,14 @@
 use std::ops::Range;
 
 use super::{access, reply};
-use crate::api::Fault;
 use crate::api::collection::Kind::SortedSet;
 use crate::api::collection::Tree;
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
+use crate::api::{Capability, Fault};
 use crate::redis::eval::ranks::{self, End, magnitude};
 use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 use crate::redis::numbers::double;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
-
-/// The feature level from which all nodes can read a sorted set with stale names.
-const STALE_NAMES_LEVEL: u32 = 4;
 
 /// What the bounds of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -172,7 +169,7 @@ pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: B
 
 pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
-    let may_leave_names = keyspace.feature_level() >= STALE_NAMES_LEVEL;
+    let may_leave_names = keyspace.supports(Capability::StaleNames);
     keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
         let (tree, ranks) = bounds.find(set, End::Front)?;
         if may_leave_names {

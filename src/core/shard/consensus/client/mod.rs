@@ -24,7 +24,7 @@ use super::quorums::Quorums;
 use super::stalls::Stalls;
 use super::timers::{Alarm, Timers};
 use crate::api::size::Size;
-use crate::api::{Fault, Rejection, Reply};
+use crate::api::{Capability, Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::legacy;
@@ -262,7 +262,7 @@ impl Submission {
         if self.attempts > 0
             && job.task.is_write()
             && cx.latency.round_trips.longest_ms() > 0
-            && cx.view.has_level_5()
+            && cx.view.supports(Capability::Resubmission)
         {
             let waited_ms = u32::try_from(cx.now.mono.ms_since(self.began)).unwrap_or(u32::MAX);
             Body::Resubmit { call, left_ms, waited_ms, avoid, job }
@@ -275,7 +275,11 @@ impl Submission {
     fn job_for(&self, view: &ShardView, node: NodeId) -> Job {
         let is_retry = self.job.is_retry || self.may_be_applied();
         let mut job = Job { is_retry, ..self.job.clone() };
-        if job.task.has_script() && !self.sends_sources && !view.is_me(node) && view.has_level_5() {
+        if job.task.has_script()
+            && !self.sends_sources
+            && !view.is_me(node)
+            && view.supports(Capability::ScriptDigests)
+        {
             job.task.omit_sources();
         }
         job

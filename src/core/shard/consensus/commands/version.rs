@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::Workspace;
-use crate::api::{Command, Condition, Fault, Mode};
+use crate::api::{Capability, Command, Condition, Fault, Mode};
 use crate::causality::{CausalContext, Dot, Object, VersionVector};
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
@@ -52,7 +52,7 @@ impl<'a> Expected<'a> {
         let keeps_siblings = self.context.has_unseen
             && !workspace.meets_plain_writes(self.key)
             && workspace.layout.as_deref().is_none_or(|it| {
-                it.has_level_5()
+                it.supports(Capability::AllowMult)
                     && it.mode() == Mode::Masterless
                     && !it.is_linearizable(self.key.bucket)
             });

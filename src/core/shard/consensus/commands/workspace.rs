@@ -19,7 +19,7 @@ use super::deletions::Deletions;
 use super::round_ids::RoundIds;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
-use crate::api::{Fault, collection};
+use crate::api::{Capability, Fault, collection};
 use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token, fold};
@@ -185,7 +185,7 @@ impl Workspace {
             page_bytes: self
                 .layout
                 .as_deref()
-                .is_none_or(Layout::has_level_3)
+                .is_none_or(|layout| layout.supports(Capability::PagedCollections))
                 .then_some(self.page_bytes),
             spent_steps: 0,
         }
@@ -359,7 +359,12 @@ impl Workspace {
 
     /// Stores an entry under the next dot.
     fn set_entry(&mut self, key: &Key, mut entry: Entry, is_ordered: bool) -> Dot {
-        if is_ordered && self.layout.as_deref().is_some_and(Layout::has_level_5) {
+        if is_ordered
+            && self
+                .layout
+                .as_deref()
+                .is_some_and(|layout| layout.supports(Capability::LosersExpire))
+        {
             entry.mark_as(Overwrite::AllValues);
         }
         let entry = Some(entry).filter(|entry| !entry.is_expired(self.unix_ms));

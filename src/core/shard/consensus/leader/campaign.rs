@@ -14,6 +14,7 @@ use std::sync::Arc;
 use super::proposer::{Broadcaster, Recovery, Term, apply};
 use super::survivors::Survivors;
 use super::{POLL_MS, rollback};
+use crate::api::Capability;
 use crate::causality::{Actor, Dot, NodeId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
@@ -54,7 +55,7 @@ impl Campaign {
     ) -> Recovery {
         let is_due = broadcaster.due().is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
-            && env.cx.view.has_level_4()
+            && env.cx.view.supports(Capability::SurvivorReconciliation)
             && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
         if (!follows_loss || self.survivors.reconcile(env, (ballot, since), is_due))
             && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::POLL_MS;
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::LayoutRingExt;
 use crate::cluster::ring::{Stage, meets_every_majority};
@@ -69,7 +70,7 @@ fn awaited<'a>(env: &Env<'_, 'a>) -> Option<&'a [NodeId]> {
     let view = env.cx.view;
     let applies = view.layout()?.stage() == Some(Stage::Moved)
         && !env.quorums.has_primary
-        && env.cx.view.has_level_3()
+        && env.cx.view.supports(Capability::OrderedWrites)
         && !planted(ExtraBug::LogIgnoresFormerReplicas);
     view.joint_replicas(env.partition).filter(|_| applies)
 }

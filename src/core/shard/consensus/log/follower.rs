@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::acceptor::Acceptor;
+use crate::api::Capability;
 use crate::causality::{Actor, Dot, NodeId, Object};
 use crate::hash::Key;
 use crate::limits::ANSWER_BYTES_MAX;
@@ -379,5 +380,5 @@ fn fits_reserve(env: &Env<'_, '_>, entry: &LogEntry) -> bool {
 
 /// The headroom of this disk, if it is low and the feature level allows reporting it.
 fn reported_headroom(env: &Env<'_, '_>) -> Option<usize> {
-    env.cx.table.headroom().filter(|_| env.cx.view.has_level_3())
+    env.cx.table.headroom().filter(|_| env.cx.view.supports(Capability::HealthReports))
 }

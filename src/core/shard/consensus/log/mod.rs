@@ -19,7 +19,7 @@ use super::quorums::Quorums;
 use super::results::ResultCache;
 use super::timers::Alarm;
 use super::unchanged;
-use crate::api::{Lag, Replication};
+use crate::api::{Capability, Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
 use crate::hash::BucketId;
@@ -364,7 +364,7 @@ impl Replica {
         }
         let Some((ballot, successor)) = handoff else { return Some(leader) };
         self.on_hand_off(ballot, successor, env.now());
-        if env.cx.view.has_level_3() {
+        if env.cx.view.supports(Capability::LeaderHandOff) {
             let (quorums, me) = (env.quorums, env.me);
             for node in quorums.members().filter(|&node| node != me) {
                 env.send(node, Body::HandOff { ballot, successor });
@@ -543,7 +543,7 @@ impl Replica {
             self.acceptor.promise(env, ballot);
             let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
             if env.quorums.has_lost_majority()
-                && env.cx.view.has_level_4()
+                && env.cx.view.supports(Capability::SurvivorReconciliation)
                 && let Some(survivor) = survivors::own_report(env)
             {
                 env.send_durably(from, Body::Survivor(Box::new(survivor)));

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::api::Capability;
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
@@ -101,7 +102,8 @@ impl State {
 
 /// The length from which the store shares payloads: that of a page. `None` below feature level 5.
 pub(crate) fn value_bytes_min(view: &ShardView, page_bytes: Option<usize>) -> Option<usize> {
-    view.has_level_5().then(|| page_bytes.unwrap_or(COLLECTION_PAGE_BYTES).max(VALUE_BYTES_LEAST))
+    view.supports(Capability::SharedPayloads)
+        .then(|| page_bytes.unwrap_or(COLLECTION_PAGE_BYTES).max(VALUE_BYTES_LEAST))
 }
 
 impl Writer {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::api::Capability;
 use crate::causality::{Dot, Object};
 use crate::hash::Key;
 use crate::shard::consensus::env::Env;
@@ -29,7 +30,7 @@ impl LargeValues {
         let mut values = Self::default();
         for (key, object) in objects {
             for it in object.entries.iter().filter(|it| it.payload.len() >= env.page_bytes) {
-                if env.cx.view.has_level_5() && !env.quorums.is_single() {
+                if env.cx.view.supports(Capability::SharedPayloads) && !env.quorums.is_single() {
                     values.0.entry(key.clone()).or_default().push((it.dot, it.payload.clone()));
                 }
             }

@@ -4,11 +4,9 @@
 use super::partitioning::PartitioningOp;
 use super::propagation::PropagationOp;
 use crate::api::search::Definition;
-use crate::api::{Consistency, Fault, Op, Request};
-use crate::cluster::LEVEL_6;
+use crate::api::{Capability, Consistency, Fault, Op, Request};
 use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
-use crate::redis::needs_level;
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::features::conversion;
 use crate::shard::protocol::{Origin, Ticket};
@@ -68,13 +66,13 @@ impl DefineOp {
         left_ms: u32,
     ) -> Result<(), Fault> {
         if change.bucket.consistency() == Some(Consistency::Available)
-            && cx.view.require_layout()?.feature_level < LEVEL_6
+            && !cx.view.require_layout()?.supports(Capability::AvailableBuckets)
         {
-            return Err(needs_level(String::from("a bucket with the level available"), LEVEL_6));
+            return Err(Capability::AvailableBuckets.refusal("a bucket with the level available"));
         }
         // Older nodes would take the reserved values of `local` and `each` for numbers.
         if let Some(consistency) = change.bucket.consistency()
-            && !cx.view.require_layout()?.has_level_3()
+            && !cx.view.require_layout()?.supports(Capability::Sites)
         {
             change.bucket.set_consistency(consistency.level().into());
         }

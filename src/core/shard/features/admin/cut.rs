@@ -4,8 +4,7 @@
 use bytes::Bytes;
 
 use crate::api::transaction::{Broadcast, Notice};
-use crate::api::{Command, CutQuestion, CutStep, Fault, Op, Request};
-use crate::redis::needs_level;
+use crate::api::{Capability, Command, CutQuestion, CutStep, Fault, Op, Request};
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::changes::FeedBarrier;
@@ -27,8 +26,8 @@ pub(crate) fn begin(
     origin: Origin,
     (question, broadcast, left_ms): (CutQuestion, &Broadcast, u32),
 ) -> Result<(), Fault> {
-    if !cx.view.has_level_5() {
-        return Err(needs_level(String::from("a cut through all partitions"), 5));
+    if !cx.view.supports(Capability::Cuts) {
+        return Err(Capability::Cuts.refusal("a cut through all partitions"));
     }
     cx.operations.pause.on_step(question.step, cx.now.mono);
     let ids = consensus.snapshots.answer(question).into_iter();

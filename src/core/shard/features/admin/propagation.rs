@@ -5,7 +5,7 @@
 //! change by gossip. Below feature level 3 there is no census, so the reply does not wait.
 
 use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
-use crate::api::Reply;
+use crate::api::{Capability, Reply};
 use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
@@ -58,7 +58,11 @@ impl PropagationOp {
     /// so the census asks for the newest one.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
-        let Some(layout) = cx.view.layout().filter(|it| it.has_level_3() && left_ms > 0) else {
+        let Some(layout) = cx
+            .view
+            .layout()
+            .filter(|layout| layout.supports(Capability::BucketPropagation) && left_ms > 0)
+        else {
             return cx.finish(self.origin, Reply::Defined { epoch: self.epoch });
         };
         self.asked = layout.roles.keys().filter(|&&node| cx.view.reaches(node)).count();

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contents::{self, Version};
-use crate::api::{Compared, Fault, Holding, Reply, Standing, Verified};
+use crate::api::{Capability, Compared, Fault, Holding, Reply, Standing, Verified};
 use crate::causality::{Dot, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
@@ -127,7 +127,8 @@ impl VerifyKeysOp {
         let cursor = from.tokens(units).0;
         let partition = cursor.partition(layout.partitions);
         let next = partition.tokens(layout.partitions).1.0.checked_add(1);
-        let (next, has_digests) = (next.map(|it| Token(it).partition(units)), layout.has_level_3());
+        let (next, has_digests) =
+            (next.map(|it| Token(it).partition(units)), layout.supports(Capability::VerifyDigests));
         let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
         let mut operation = Box::new(Self {
             id: cx.operations.open(),

@@ -14,7 +14,7 @@ use super::share;
 use super::summary::Summary;
 use super::watchers::RENEWAL_MS;
 use crate::api::changes::ChangeBatch;
-use crate::api::{Changes, Fault, Reply};
+use crate::api::{Capability, Changes, Fault, Reply};
 use crate::causality::{Entry, NodeId, NodeTag};
 use crate::cluster::{ClusterId, LayoutExt};
 use crate::hash::{PartitionId, Token};
@@ -109,7 +109,7 @@ impl ChangesOp {
         timeout_ms: u32,
     ) -> Result<(), Fault> {
         let layout = cx.view.require_layout()?;
-        if !layout.has_level_3() {
+        if !layout.supports(Capability::ChangeFeed) {
             let instead = "upgrade every node, then run `peerage cluster upgrade`".to_owned();
             return Err(Fault::NotSupported { what: "the change feed".to_owned(), instead });
         }
@@ -289,8 +289,11 @@ impl ChangesOp {
             caught_up_ms: if batch.is_caught_up { cx.now.unix_ms } else { 0 },
             stalled_ms: self.stalled_ms,
         };
-        let format =
-            if cx.view.has_level_5() { Format::SharedActors } else { Format::ListedActors };
+        let format = if cx.view.supports(Capability::CompactCursors) {
+            Format::SharedActors
+        } else {
+            Format::ListedActors
+        };
         batch.cursor = cursor.encode(format, self.cluster, &self.request.filter);
         // No durability dependency: every shard, this one too, answers only with what is durable.
         cx.finish(origin, Reply::Changes(Box::new(batch)))

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::redis::{BroadcastOp, Redis};
+use crate::api::Capability;
 use crate::api::databases;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::cluster::{Layout, LayoutExt};
@@ -131,7 +132,8 @@ pub(crate) fn run(cx: &mut Context<'_>, notifier: &mut Notifier, redis: &mut Red
 /// Takes the next durable events from the queue, as the notices of one broadcast.
 fn take_notices(cx: &mut Context<'_>, notifier: &mut Notifier) -> Vec<Notice> {
     let durable = cx.loopback.durable();
-    let layout = cx.view.layout().filter(|layout| layout.has_level_3());
+    let layout =
+        cx.view.layout().filter(|layout| layout.supports(Capability::KeyspaceNotifications));
     let (mut notices, mut bytes) = (Vec::new(), 0);
     while bytes < BROADCAST_BYTES
         && let Some((_, event)) = notifier.queue.pop_front_if(|(seq, _)| *seq <= durable)

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
-use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::api::{Capability, Command, Fault, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::redis::blocking::Part;
@@ -87,7 +87,10 @@ impl BlockingOp {
         }
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
         let spans = transaction.spans(partitions);
-        let mut parts = blocking::parts(&transaction, spans && !cx.view.has_level_5())?;
+        let mut parts = blocking::parts(
+            &transaction,
+            spans && !cx.view.supports(Capability::SpanningTransactions),
+        )?;
         parts.reverse();
         let id = cx.operations.open();
         let serial = cx.operations.call(id, WAKE_UP).0;
@@ -160,7 +163,7 @@ impl BlockingOp {
             is_ordered,
             group: None,
         };
-        let spans = cx.view.has_level_5()
+        let spans = cx.view.supports(Capability::SpanningTransactions)
             && cx.view.layout().is_some_and(|it| transaction.spans(it.partitions));
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));

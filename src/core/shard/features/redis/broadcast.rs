@@ -13,14 +13,14 @@ use super::Redis;
 use super::filter::Filter;
 use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Command, Fault, Op, Request};
+use crate::api::{Capability, Command, Fault, Op, Request};
 use crate::causality::NodeId;
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, PartitionId};
 use crate::legacy;
 use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::redis::{Evaluated, Value, needs_level, pubsub};
+use crate::redis::{Evaluated, Value, pubsub};
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replica::Table;
@@ -231,17 +231,20 @@ impl BroadcastOp {
         // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
         let mut targets = Vec::new();
         if *scope == Scope::Cluster {
-            let layout = cx.view.upgraded_layout("publishing a message or loading a script")?;
+            let layout = cx.view.upgraded_layout(
+                Capability::Broadcasts,
+                "publishing a message or loading a script",
+            )?;
             let lists = |it: &Notice| matches!(it, Notice::ListChannels(_) | Notice::ListPatterns);
-            if !layout.has_level_3() && notices.iter().any(lists) {
-                return Err(needs_level(String::from("listing channels or patterns"), 3));
+            if !layout.supports(Capability::ChannelListing) && notices.iter().any(lists) {
+                return Err(Capability::ChannelListing.refusal("listing channels or patterns"));
             }
             let is_sharded = |notice: &Notice| {
                 let Notice::Publish { channel, .. } = notice else { return false };
                 pubsub::is_sharded(channel)
             };
-            if !layout.has_level_4() && notices.iter().any(is_sharded) {
-                return Err(needs_level(String::from("SPUBLISH"), 4));
+            if !layout.supports(Capability::ShardedChannels) && notices.iter().any(is_sharded) {
+                return Err(Capability::ShardedChannels.refusal("SPUBLISH"));
             }
             let skipped = redis.count_publication(cx, broadcast);
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));

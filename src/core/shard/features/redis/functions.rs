@@ -15,12 +15,12 @@ use bytes::Bytes;
 
 use super::{BroadcastOp, Redis, TransactionOp};
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Statement, Transaction};
-use crate::api::{Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
+use crate::api::{Capability, Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::functions::{self, FETCH, KEY, Libraries};
 use crate::redis::script::function::is_call;
 use crate::redis::transaction::Builder;
-use crate::redis::{Arguments, Evaluated, Value, needs_level};
+use crate::redis::{Arguments, Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
 use crate::time::Mono;
@@ -82,7 +82,9 @@ pub(super) fn begin(
         return manage(cx, origin, request, transaction);
     }
     let (now, copy) = (cx.now.mono, &mut redis.functions);
-    if !cx.view.has_level_5() || now < copy.renew_at && copy.attach(&mut transaction) {
+    if !cx.view.supports(Capability::Functions)
+        || now < copy.renew_at && copy.attach(&mut transaction)
+    {
         return TransactionOp::begin(cx, redis, origin, request, transaction);
     }
     if now >= copy.renew_at {
@@ -101,7 +103,7 @@ fn manage(
     mut transaction: Transaction,
 ) -> Result<(), Fault> {
     (transaction.keys, transaction.has_script) = (vec![transaction.bucket.key(KEY)], false);
-    if !cx.view.has_level_5() {
+    if !cx.view.supports(Capability::Functions) {
         cx.view.require_layout()?;
         let value = run_without_libraries(&transaction)?;
         cx.answer(origin, Seq(0), Evaluated::of(value).into_reply());
@@ -122,7 +124,7 @@ fn manage(
 /// Runs a FUNCTION command in a cluster that cannot store libraries yet.
 fn run_without_libraries(transaction: &Transaction) -> Result<Value, Fault> {
     if functions::adds(Arguments::of(&transaction.statements[0], transaction.bucket)) {
-        return Err(needs_level(String::from("a library of functions"), 5));
+        return Err(Capability::Functions.refusal("a library of functions"));
     }
     let keys = transaction.keys.iter().map(|key| (key, None));
     let mut keyspace = Keyspace::new(Environment::new(transaction, 0, 0, u32::MAX), keys);

@@ -10,7 +10,7 @@
 
 use super::{Redis, TransactionOp};
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Outcome, Reply, Request};
+use crate::api::{Capability, Outcome, Reply, Request};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
 use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
@@ -55,7 +55,9 @@ enum Stage {
 
 /// Whether a transaction is only scripts, declares keys of several partitions, and can run.
 pub(crate) fn is_spanning_script(transaction: &Transaction, layout: &Layout) -> bool {
-    transaction.spans(layout.partitions) && layout.has_level_5() && has_only_scripts(transaction)
+    transaction.spans(layout.partitions)
+        && layout.supports(Capability::SpanningTransactions)
+        && has_only_scripts(transaction)
 }
 
 /// The key of the group that a transaction joins, if it may share a commit with other clients.

@@ -18,7 +18,7 @@ use std::mem;
 use super::Redis;
 use super::filter::{self, Filter};
 use crate::api::transaction::{Broadcast, Notice, Scope};
-use crate::api::{Command, Op, Request};
+use crate::api::{Capability, Command, Op, Request};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::legacy;
@@ -92,7 +92,11 @@ impl Leases {
     pub(super) fn renew(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         let is_busy = now < mem::replace(&mut self.busy_until, now.plus_ms(LEASE_MS));
-        let Some(view) = cx.view.get().filter(|_| is_busy && cx.view.has_level_5()) else { return };
+        let Some(view) =
+            cx.view.get().filter(|_| is_busy && cx.view.supports(Capability::SubscriptionLeases))
+        else {
+            return;
+        };
         for &node in view.members.keys().filter(|&&node| node != view.me && view.reaches(node)) {
             let lease = self.by_node.entry(node).or_default();
             if lease.announced.is_none() && lease.renew_at <= now {

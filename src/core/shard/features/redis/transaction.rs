@@ -18,7 +18,9 @@ use super::blocking::BlockingOp;
 use super::receivers::ReceiversOp;
 use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
-use crate::api::{BatchKind, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request};
+use crate::api::{
+    BatchKind, Capability, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request,
+};
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
 use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
@@ -169,7 +171,8 @@ impl TransactionOp {
         mut request: Request,
         mut transaction: Transaction,
     ) -> Result<(), Fault> {
-        let layout = cx.view.upgraded_layout("a transaction, script, hash or set")?;
+        let layout =
+            cx.view.upgraded_layout(Capability::Consensus, "a transaction, script, hash or set")?;
         check_feature_level(&transaction, layout.feature_level)?;
         if let Some(max) =
             layout.buckets.policy(transaction.bucket.id()).and_then(|it| it.value_bytes_max)
@@ -190,10 +193,10 @@ impl TransactionOp {
             && !layout.is_linearizable(transaction.bucket.id())
             && !Size::of_transaction(&transaction).exceeds_batch()
             && is_unconditional(&transaction);
-        if spans && !may_be_batch && !layout.has_level_5() {
+        if spans && !may_be_batch && !layout.supports(Capability::SpanningTransactions) {
             return Err(Rejection::SeveralPartitions.into());
         }
-        if !layout.has_level_3() {
+        if !layout.supports(Capability::WatchedAbsence) {
             // An older leader knows only that an absent key has no versions.
             let watched = transaction.watched.iter_mut().map(|(_, versions)| versions);
             watched.filter(|versions| absent_at(versions).is_some()).for_each(Vec::clear);
@@ -236,13 +239,15 @@ impl TransactionOp {
         transaction: Transaction,
     ) -> Result<Next<Self>, Fault> {
         let (first, id) = (&transaction.keys[0], self.request.request_id);
-        if !cx.view.has_level_5() || avoids_log(cx.view, &self.request, first)? {
+        if !cx.view.supports(Capability::SpanningTransactions)
+            || avoids_log(cx.view, &self.request, first)?
+        {
             let keys = keys_to_read(&transaction, cx.now.unix_ms)?;
             if keys.is_empty() || id.is_none() {
                 self.stage = Stage::Preparing(Preparation::new(transaction, keys));
                 return Ok(self.prepare(cx, redis));
             }
-            if !cx.view.has_level_5() {
+            if !cx.view.supports(Capability::SpanningTransactions) {
                 return Err(Fault::NotSupported {
                     what: String::from(
                         "a request id on a transaction that deletes across partitions",

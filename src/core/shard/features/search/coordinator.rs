@@ -21,14 +21,13 @@ use crate::api::search::fields::Refinement;
 use crate::api::search::{
     Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
 };
-use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::api::{Capability, Command, Fault, Op, Reply, Request};
 use crate::causality::{Entry, NodeId, SessionPart};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::limits::{DATABASES, EMBEDDED_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::redis::needs_level;
 use crate::search::analyzer::{truncated, words};
 use crate::search::fields::{Record, Schema};
 use crate::search::plan::{Plan, field_names};
@@ -137,7 +136,7 @@ impl SearchOp {
         }
         let layout = cx.view.require_layout()?;
         let (settings, partitions) = (settings_for(layout, &search)?, layout.partitions);
-        let has_fields = layout.has_level_3();
+        let has_fields = layout.supports(Capability::SearchFields);
         let mut plan = Plan::default();
         plan.selection.schema = has_fields.then(Schema::new);
         plan.selection.choice = layout.field_choice(search.bucket);
@@ -594,11 +593,13 @@ impl SearchOp {
 
 /// The settings of the bucket, or a refusal that names the command that makes the search possible.
 fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault> {
-    if !search.prefixes.is_empty() && !layout.has_level_3() {
-        return Err(needs_level(String::from("a search of a user with key prefixes"), 3));
+    if !search.prefixes.is_empty() && !layout.supports(Capability::SearchFields) {
+        return Err(Capability::SearchFields.refusal("a search of a user with key prefixes"));
     }
-    if search.refinement != Refinement::default() && !layout.has_level_3() {
-        return Err(needs_level(String::from("a search with a filter, sort, cursor or counts"), 3));
+    if search.refinement != Refinement::default() && !layout.supports(Capability::SearchFields) {
+        return Err(
+            Capability::SearchFields.refusal("a search with a filter, sort, cursor or counts")
+        );
     }
     let settings = layout.extension.indexes.of(search.bucket);
     let needed = match search.goal {
@@ -613,7 +614,11 @@ fn settings_for(layout: &Layout, search: &Search) -> Result<IndexSettings, Fault
     let mut names = layout.buckets.by_name().into_keys().chain(databases);
     let name = names.find(|name| BucketId::named(name) == search.bucket);
     let (name, kind) = (name.as_deref().unwrap_or(DEFAULT_BUCKET), needed.name());
-    let upgrade = if layout.has_level_2() { "" } else { "`peerage cluster upgrade` and then " };
+    let upgrade = if layout.supports(Capability::Search) {
+        ""
+    } else {
+        "`peerage cluster upgrade` and then "
+    };
     Err(Fault::NotSupported {
         what: format!("{kind} search in the bucket {name}"),
         instead: format!(

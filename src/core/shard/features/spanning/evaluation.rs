@@ -9,7 +9,7 @@ use super::fetches::Fetches;
 use super::scouting::{Reach, guess_keys};
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
-use crate::api::{Command, Page, Reply, Transaction};
+use crate::api::{Capability, Command, Page, Reply, Transaction};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
@@ -192,7 +192,7 @@ impl Run<'_, '_> {
         let fetches = self.fetches;
         let source = &mut |id| fetches.page(id, &mut self.cold);
         let view = self.cx.view;
-        let buckets = |id| view.upgraded_layout("MOVE")?.destination(id);
+        let buckets = |id| view.upgraded_layout(Capability::Consensus, "MOVE")?.destination(id);
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)

@@ -8,6 +8,7 @@ use rand::RngExt;
 use super::readers::Readers;
 use super::sequence::Sequence;
 use super::{MESSAGE_KEYS_MAX, Peer, RENEWAL_MS, send};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::{SHARDS_MAX, TRACKING_TIMEOUT_MS};
@@ -127,7 +128,7 @@ impl Listener {
         if self.due.take_if(|due| *due <= now).is_none() {
             return;
         }
-        if self.readers.is_empty() || !cx.view.has_level_5() {
+        if self.readers.is_empty() || !cx.view.supports(Capability::ClientTracking) {
             self.end_leases(cx);
             self.readers.unsent.clear();
             return self.answer_waiters(cx);

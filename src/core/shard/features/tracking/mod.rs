@@ -26,9 +26,8 @@ mod sequence;
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::api::Fault;
+use crate::api::{Capability, Fault};
 use crate::causality::NodeId;
-use crate::redis::needs_level;
 use crate::redis::pubsub::Subscriber;
 use crate::redis::tracking::{Interest, Invalidation};
 use crate::shard::calls::Context;
@@ -64,8 +63,8 @@ impl Tracking {
         left_ms: u32,
     ) -> Result<(), Fault> {
         cx.view.require_layout()?;
-        if !cx.view.has_level_5() {
-            return Err(needs_level(String::from("CLIENT TRACKING"), 5));
+        if !cx.view.supports(Capability::ClientTracking) {
+            return Err(Capability::ClientTracking.refusal("CLIENT TRACKING"));
         }
         self.listener.add_waiter(origin, cx.now.mono.plus_ms(RENEWAL_MS.min(left_ms.into())));
         Ok(())

@@ -24,8 +24,9 @@ use super::listing::{List, lost_removals};
 use super::push::MESSAGE_BYTES;
 use super::{AntiEntropy, FinishedComparison};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
-use crate::api::{Cause, Scan};
+use crate::api::{Capability, Cause, Scan};
 use crate::causality::{Dot, NodeId, Object, PartitionClock, reconcile};
+use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -198,7 +199,7 @@ impl KeyCompareOp {
         let has_all_replicas = only.is_some() || cx.view.replicas(partition).iter().all(is_heard);
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
-        let is_bulk = is_transfer && is_lost && layout.has_level_2();
+        let is_bulk = is_transfer && is_lost && layout.supports(Capability::BulkTransfers);
         let comparing = Self {
             id: cx.operations.open(),
             partition,

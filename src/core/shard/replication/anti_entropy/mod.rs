@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use super::ring::{Ring, transfer};
-use crate::api::Cause;
+use crate::api::{Capability, Cause};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{PartitionId, Token};
@@ -401,7 +401,8 @@ impl AntiEntropy {
             let replica_set = cx.view.holders(owned.id());
             // Computed lazily: a single-node cluster never needs the count.
             let events = LazyCell::new(|| owned.clock().events());
-            let next = retirement::next_retirement(owned).filter(|_| cx.view.has_level_4());
+            let next = retirement::next_retirement(owned)
+                .filter(|_| cx.view.supports(Capability::ActorRetirement));
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
                 let peer_state = self.pairs.entry(pair).or_default();

@@ -8,6 +8,7 @@
 //! which it has several old actors.
 
 use super::{AntiEntropy, Pair, RETRY_MS};
+use crate::api::Capability;
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -124,5 +125,5 @@ fn is_overdue(cx: &Context<'_>, id: PartitionId, retirement: Dot) -> bool {
 }
 
 fn may_retire(cx: &Context<'_>) -> bool {
-    cx.view.has_level_4() && !cx.is(Condition::DiskFull)
+    cx.view.supports(Capability::ActorRetirement) && !cx.is(Condition::DiskFull)
 }

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 
+use crate::api::Capability;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{CONTENT_CHECK_KEYS_MAX, WRITE_TIMEOUT_MS};
@@ -66,7 +67,7 @@ impl ContentCheck {
     /// content check.
     pub(crate) fn on_view(&mut self, cx: &mut Context<'_>) {
         if let (Some(pause_ms), None) = (self.pause_ms, self.cursor)
-            && cx.view.has_level_5()
+            && cx.view.supports(Capability::ContentCheck)
             && cx.view.layout().is_some_and(|layout| layout.roles.len() > 1)
         {
             self.cursor = Some(Token(cx.random.random()));

@@ -30,7 +30,10 @@ pub(crate) struct Leader {
     pub(crate) next: Dot,
     pub(crate) hlc: Hlc,
     pub(crate) unix_ms: u64,
-    pub(crate) has_level_4: bool,
+    /// Whether the cluster supports counters that store runs of increments.
+    pub(crate) supports_runs: bool,
+    /// Whether the cluster supports collections in chunks.
+    pub(crate) supports_chunks: bool,
     /// The losers that expire with a string.
     pub(crate) overwrite: Overwrite,
 }
@@ -115,7 +118,7 @@ impl Draft {
             };
             draft.outcomes.push(outcome);
         }
-        if leader.has_level_4 {
+        if leader.supports_chunks {
             check_members(write)?;
             let chunks = chunks.named.values().zip(draft.chunks.values().map(|it| &it.0));
             chunks.chain([(held, &draft.object)]).try_for_each(check_record)?;

@@ -21,10 +21,10 @@ use bytes::Bytes;
 use crate::api::collection::{Kind, Pair, members};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request, Transaction, Upload,
-    WriteContext,
+    Capability, Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request,
+    Transaction, Upload, WriteContext,
 };
-use crate::redis::{Arguments, Refusal, commands, needs_level};
+use crate::redis::{Arguments, Refusal, commands};
 use crate::shard::view::ShardView;
 use crate::shard::view::placement::{has_ttl, is_block, reads_members};
 
@@ -42,13 +42,13 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
         if matches!(context, WriteContext::Shown(_)) {
             *context = WriteContext::Known;
         }
-        if *expiry == Expiry::Kept && !view.has_level_4() {
+        if *expiry == Expiry::Kept && !view.supports(Capability::ConvergentExpiry) {
             *expiry = Expiry::Never;
         }
     }
     let write = if let Op::Conditional(command) = &request.op {
         let has_parts = reads_members(command) || matches!(**command, Command::SetPart(_));
-        if has_parts && !view.has_level_4() {
+        if has_parts && !view.supports(Capability::ConvergentChunks) {
             return Err(refusal_of_parts(command).into());
         }
         write_of(command, request.previous)?
@@ -59,8 +59,10 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
         None
     };
     let sets_ttl = has_ttl(&request.op) || write.as_ref().is_some_and(|it| it.edit.has_ttl());
-    if !view.has_level_4() && (sets_ttl || is_block(&request.op)) {
-        return Err(needs_level(String::from("a TTL or MULTI in a convergent bucket"), 4).into());
+    if !view.supports(Capability::ConvergentExpiry) && (sets_ttl || is_block(&request.op)) {
+        return Err(Capability::ConvergentExpiry
+            .refusal("a TTL or MULTI in a convergent bucket")
+            .into());
     }
     if let Some(mut write) = write {
         let of_bucket = layout.buckets.policy(bucket).and_then(|policy| policy.value_bytes_max);
@@ -73,7 +75,7 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
 /// Why a node below feature level 4 refuses a command on the parts of a collection.
 fn refusal_of_parts(command: &Command) -> Fault {
     if matches!(command, Command::GetPart(_) | Command::SetPart(_)) {
-        return needs_level(String::from("a convergent collection in parts"), 4);
+        return Capability::ConvergentChunks.refusal("a convergent collection in parts");
     }
     // The other commands follow a read that found parts, so the cluster has been upgraded.
     let detail =

@@ -147,7 +147,7 @@ impl Plan {
         let after = i64::try_from(before.wrapping_add(by.into())).ok();
         self.result = after.ok_or(Fault::from(Rejection::Overflow))?;
 
-        let part = match (leader.has_level_4, field) {
+        let part = match (leader.supports_runs, field) {
             (true, None) => Part::Runs,
             (true, Some(_)) => Part::FieldRuns,
             (false, None) => Part::Share,
@@ -163,7 +163,7 @@ impl Plan {
         if takes_all || is_restarted && planted(ExtraBug::RestartForgetsShare) {
             own.clear();
         }
-        let share = if leader.has_level_4 {
+        let share = if leader.supports_runs {
             let (mut runs, resets) = (Runs::of(own.into_iter()), of_parts(entries, [Part::Reset]));
             runs.add(leader.next, taken + i128::from(by), &Runs::of(resets));
             runs.encode()

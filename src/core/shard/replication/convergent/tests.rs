@@ -28,7 +28,7 @@ use crate::time::Hlc;
 
 struct Replica {
     actor: Actor,
-    has_level_4: bool,
+    is_upgraded: bool,
     partition: Partition,
     stored: Object,
     chunks: BTreeMap<u16, Object>,
@@ -50,7 +50,7 @@ impl Replica {
         partition.open(Some(actor));
         Self {
             actor,
-            has_level_4: true,
+            is_upgraded: true,
             partition,
             stored: Object::default(),
             chunks: BTreeMap::new(),
@@ -67,8 +67,15 @@ impl Replica {
     fn write(&mut self, edit: Edit, time: usize) -> Result<i64, Fault> {
         let write = ConvergentWrite { key: Key::plain("k"), edit, bytes_max: u64::MAX };
         let (next, unix_ms) = (self.partition.peek_dot(), time as u64);
-        let (has_level_4, overwrite) = (self.has_level_4, Overwrite::AllValues);
-        let leader = Leader { next, hlc: Hlc(unix_ms), unix_ms, has_level_4, overwrite };
+        let (is_upgraded, overwrite) = (self.is_upgraded, Overwrite::AllValues);
+        let leader = Leader {
+            next,
+            hlc: Hlc(unix_ms),
+            unix_ms,
+            supports_runs: is_upgraded,
+            supports_chunks: is_upgraded,
+            overwrite,
+        };
         let (head, mut chunks) = (self.object(), Chunks::default());
         if let Some(bytes) = self.head_bytes_max {
             let numbers = write.edit.names().into_iter().map(|name| chunk_of(name));
@@ -192,16 +199,16 @@ fn replicas_show_what_the_operations_that_they_know_add_up_to() {
     let (mut random, rounds) = crate::fuzz::start(900, 20_000);
     for round in 0..rounds {
         let kind = [Kind::String, Kind::Set, Kind::Hash][round % 3];
-        let has_level_4 = round % 4 > 0;
+        let is_upgraded = round % 4 > 0;
         let head_bytes_max = [None, None, Some(0), Some(70)][round % 4];
         let mut replicas =
-            [1, 2, 3].map(|node| Replica { has_level_4, head_bytes_max, ..Replica::new(node) });
+            [1, 2, 3].map(|node| Replica { is_upgraded, head_bytes_max, ..Replica::new(node) });
         let (mut operations, mut messages) = (Vec::<Operation>::new(), Vec::new());
         for time in 1..60 {
             let replica = &mut replicas[random.random_range(0..3)];
             let (name, by) = (random.random_range(0..3).to_string(), random.random_range(-9..9));
             let value = if kind == Kind::Hash { time.to_string() } else { String::new() };
-            let edit = match (random.random_range(0..if has_level_4 { 15 } else { 12 }), kind) {
+            let edit = match (random.random_range(0..if is_upgraded { 15 } else { 12 }), kind) {
                 (0, _) => {
                     replica.restart();
                     replica.sweep();
@@ -256,10 +263,10 @@ fn a_node_that_lost_data_neither_drops_nor_repeats_its_later_share() {
 #[test]
 fn a_reset_is_exact_after_an_upgrade_and_a_thousand_restarts() {
     let (mut busy, mut other) =
-        (Replica { has_level_4: false, ..Replica::new(1) }, Replica::new(2));
+        (Replica { is_upgraded: false, ..Replica::new(1) }, Replica::new(2));
     for time in 1..=1_000 {
         assert_eq!(busy.write(Edit::Increment(1), time), Ok(time.try_into().unwrap()));
-        busy.has_level_4 = time > 5;
+        busy.is_upgraded = time > 5;
         busy.restart();
     }
     assert!(busy.stored.entries.iter().map(|it| it.payload.len()).sum::<usize>() < 300);
@@ -314,7 +321,7 @@ fn concurrent_types_have_a_fixed_order_and_the_next_write_drops_the_hidden_one()
 fn below_level_4_a_merge_may_pass_the_limit_on_members_and_then_only_growth_is_refused() {
     let pairs = |count| (0..count).map(|it: usize| (it.to_string().into(), Bytes::new())).collect();
     let whole = |count| Edit::Replace { kind: Kind::Set, pairs: pairs(count) };
-    let [mut full, mut other] = [1, 2].map(|it| Replica { has_level_4: false, ..Replica::new(it) });
+    let [mut full, mut other] = [1, 2].map(|it| Replica { is_upgraded: false, ..Replica::new(it) });
     assert!(full.write(whole(CONVERGENT_RESTORED_ENTRIES_MAX + 1), 1).is_err());
     full.write(whole(CONVERGENT_ENTRIES_MAX), 1).unwrap();
     assert!(full.write(insertion(Kind::Set, "more", ""), 2).is_err());

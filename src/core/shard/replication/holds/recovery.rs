@@ -1,5 +1,6 @@
 //! Finds the locks of a partition that a shard has just taken over. Quorum reads wait until then.
 
+use crate::api::Capability;
 use crate::causality::Object;
 use crate::hash::{PartitionId, Token};
 use crate::limits::PREPARE_MS_MAX;
@@ -8,7 +9,11 @@ use crate::shard::protocol::ledger::Ledger;
 use crate::shard::replica::Lookup;
 
 pub(crate) fn begin(cx: &mut Context<'_>, partition: PartitionId) {
-    let Some(owned) = cx.partitions.owned_mut(partition).filter(|_| cx.view.has_level_5()) else {
+    let Some(owned) = cx
+        .partitions
+        .owned_mut(partition)
+        .filter(|_| cx.view.supports(Capability::SpanningTransactions))
+    else {
         return;
     };
     owned.locks.is_unread = true;

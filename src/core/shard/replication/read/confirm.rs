@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::Completed;
-use crate::api::{Fault, Request};
+use crate::api::{Capability, Fault, Request};
 use crate::causality::{NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -72,7 +72,7 @@ impl SharedReads {
         if place.replica_set.len() == 1
             || request.context
             || request.session.is_some()
-            || !cx.view.has_level_4()
+            || !cx.view.supports(Capability::SharedReads)
         {
             return super::begin_at(cx, origin, &place, &request, None);
         }

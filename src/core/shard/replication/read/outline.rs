@@ -5,7 +5,7 @@
 //! again as an ordinary one.
 
 use super::{Answer, ReadOp, is_unknown};
-use crate::api::{Request, Variation};
+use crate::api::{Capability, Request, Variation};
 use crate::marks::sometimes;
 use crate::ordering::OrderBy;
 use crate::planted::{ExtraBug, planted};
@@ -17,7 +17,7 @@ use crate::shard::view::ShardView;
 #[inline]
 pub(super) fn wanted_bytes(view: &ShardView, request: &Request) -> u32 {
     let suffices = request.variation == Some(Variation::WithoutValues)
-        && view.has_level_5()
+        && view.supports(Capability::OutlineReads)
         && !request.op.bucket().is_some_and(|bucket| view.is_convergent(bucket));
     if suffices { OUTLINE_ONLY } else { u32::MAX }
 }

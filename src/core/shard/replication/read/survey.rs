@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -53,7 +54,7 @@ impl Survey {
         question: Question,
         deadline: Mono,
     ) -> Option<Self> {
-        if !cx.view.has_level_5() || question.partitions.len() < PARTITIONS_MIN {
+        if !cx.view.supports(Capability::Surveys) || question.partitions.len() < PARTITIONS_MIN {
             return None;
         }
         let nodes = question.nodes(cx.view, &Stragglers::known(cx))?;

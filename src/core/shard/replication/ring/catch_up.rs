@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::missed_writes::{MissedWrites, is_in_minority};
 use super::{ConsensusLogs, RETRY_MS, Ring};
+use crate::api::Capability;
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
@@ -101,9 +102,7 @@ impl Ring {
         consensus: &dyn ConsensusLogs,
     ) {
         let (state, view, now) = (&mut self.catch_ups, cx.view, cx.now.mono);
-        if !view.layout().is_some_and(crate::cluster::Layout::has_level_2)
-            || planted(ExtraBug::SettledWhileBehind)
-        {
+        if !view.supports(Capability::RingReports) || planted(ExtraBug::SettledWhileBehind) {
             return;
         }
         state.logs.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());

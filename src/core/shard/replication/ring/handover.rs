@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Ring;
 use super::coverage::{Coverage, OwnerClock};
+use crate::api::Capability;
 use crate::causality::{Actor, NodeId};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -114,7 +115,7 @@ pub(super) fn on_ask_clock(cx: &mut Context<'_>, from: NodeId, partition: Partit
     if let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
         let is_full = !cx.may(Duty::TakeHandover)
-            && cx.view.has_level_5()
+            && cx.view.supports(Capability::HandoverSkipsFullOwners)
             && !planted(ExtraBug::JoinWaitsForFullOwners);
         cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock, is_full }));
     }

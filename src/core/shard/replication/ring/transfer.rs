@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{RETRY_MS, Ring};
+use crate::api::Capability;
 use crate::causality::{NodeId, Object};
 use crate::cluster::ring::meets_every_majority;
 use crate::cluster::{LayoutRingExt, LayoutSitesExt};
@@ -112,7 +113,7 @@ impl Ring {
         sources: &[NodeId],
     ) {
         self.touch();
-        if cx.view.layout().is_some_and(crate::cluster::Layout::has_level_2) {
+        if cx.view.supports(Capability::BulkTransfers) {
             let sources = sources.iter().map(|&node| (node, None)).collect_map();
             self.transfers.fetching.insert(id, Fetch { sources, asked: cx.now.mono });
             self.ask_for_requests(cx, id);

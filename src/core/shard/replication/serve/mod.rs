@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use super::batch::log::is_log_of_deletes;
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
-use crate::api::{CHUNK_BUCKET, Cause};
+use crate::api::{CHUNK_BUCKET, Capability, Cause};
 use crate::causality::{Actor, ActorExt, Dot, Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
@@ -134,7 +134,7 @@ pub(crate) fn absorb(
     }
     let is_of_tree = |stored: &&Object| {
         (item.key.bucket == PAGE_BUCKET || has_head(stored) || has_head(&item.object))
-            && cx.view.has_level_4()
+            && cx.view.supports(Capability::SurvivorReconciliation)
     };
     let Some(former) = stored.as_ref().filter(is_of_tree).cloned() else {
         return absorb_in_order(cx, partition, stored, item);
@@ -239,7 +239,7 @@ pub(crate) fn session_clocks(
         (Some(seen), Some(owned)) => {
             let (mut witness, depends_on) = owned.witness(key, seen);
             // Older coordinators would wait for the epoch as for an event.
-            if cx.view.has_level_4() {
+            if cx.view.supports(Capability::SessionEpochs) {
                 witness.unsettled.add_ring_epoch(cx.view.ring_epoch());
             }
             (Some(Box::new(witness)), depends_on)
@@ -258,7 +258,7 @@ pub(crate) fn read_for_quorum(
     full_up_to: u32,
 ) -> Local {
     let needs_round = full_up_to == 0
-        && cx.view.has_level_5()
+        && cx.view.supports(Capability::NamedRounds)
         && cx.table.plain_event(key).is_some_and(|dot| dot.actor.is_log());
     if !needs_round {
         return read_local(cx, partition, key, full_up_to, true);
@@ -319,7 +319,10 @@ pub(crate) fn read_local(
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
     }
     if full_up_to == 0 || full_up_to == OUTLINE_ONLY && outline_suffices(&stored) {
-        stored.entries.iter_mut().for_each(|entry| entry.shorten(cx.view.has_level_5()));
+        stored
+            .entries
+            .iter_mut()
+            .for_each(|entry| entry.shorten(cx.view.supports(Capability::NamedRounds)));
     }
     let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
     let fits = u32::try_from(bytes).is_ok_and(|it| it <= full_up_to);

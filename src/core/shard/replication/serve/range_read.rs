@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::expiry_needs_values;
-use crate::api::Scan;
+use crate::api::{Capability, Scan};
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
@@ -354,7 +354,15 @@ impl Pages {
                     let owned = cx.partitions.owned(page.partition).expect("it stays owned");
                     let wanted = page.filter.takes(&key, &stored);
                     Prefetched::Read(wanted.then(|| {
-                        (key, page.filter.prepare(owned, token, stored, cx.view.has_level_5()))
+                        (
+                            key,
+                            page.filter.prepare(
+                                owned,
+                                token,
+                                stored,
+                                cx.view.supports(Capability::NamedRounds),
+                            ),
+                        )
                     }))
                 }
                 Some((_, Lookup::Absent)) => Prefetched::Read(None),

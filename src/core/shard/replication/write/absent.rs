@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::api::{Op, Reply, Request, WriteContext, Written};
+use crate::api::{Capability, Op, Reply, Request, WriteContext, Written};
 use crate::causality::{Actor, Dot};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Late, Origin, byte};
@@ -28,7 +28,7 @@ pub(super) fn answer_delete(
         && !owned.has_open_round(key.token)
         && cx.view.joint_replicas(place.partition).is_none()
         && !cx.view.is_convergent(key.bucket)
-        && cx.view.has_level_5();
+        && cx.view.supports(Capability::AbsentDeletes);
     if is_read {
         let deadline = cx.now.mono.plus_ms(request.left_ms.into());
         cx.answer_by(origin, owned.newest(), reply(1, Bytes::new()), deadline, Late::TimedOut);

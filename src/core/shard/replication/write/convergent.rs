@@ -15,7 +15,9 @@ use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, chunk_token, members_in};
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::is_split;
-use crate::api::{Attempt, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId};
+use crate::api::{
+    Attempt, Capability, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId,
+};
 use crate::causality::{Dot, Entry, Object, Overwrite};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -136,7 +138,9 @@ fn commit(
     (request, write): (&Request, &ConvergentWrite),
     (Versions { object, depends_on }, chunks): (Versions, Chunks),
 ) -> Result<(), Fault> {
-    let (hlc, unix_ms, has_level_4) = (cx.timestamp(), cx.now.unix_ms, cx.view.has_level_4());
+    let (hlc, unix_ms) = (cx.timestamp(), cx.now.unix_ms);
+    let supports_runs = cx.view.supports(Capability::CounterRuns);
+    let supports_chunks = cx.view.supports(Capability::ConvergentChunks);
     if object.expiries().next().is_some() || write.edit.has_ttl() {
         cx.require_trusted_clock()?;
     }
@@ -152,7 +156,14 @@ fn commit(
         (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
         let overwrite = if keeps_losers { Overwrite::None } else { cx.view.overwrite(&key) };
-        let leader = Leader { next: owned.peek_dot(), hlc, unix_ms, has_level_4, overwrite };
+        let leader = Leader {
+            next: owned.peek_dot(),
+            hlc,
+            unix_ms,
+            supports_runs,
+            supports_chunks,
+            overwrite,
+        };
         let draft = match Draft::new(write, (&object, &chunks), leader) {
             Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
                 let existed = draft.object.has_value();

@@ -24,8 +24,8 @@
 use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::{
-    Attempt, CHUNK_BUCKET, Cause, ConvergentWrite, Expiry, Fault, Op, Request, RequestId,
-    WriteContext,
+    Attempt, CHUNK_BUCKET, Capability, Cause, ConvergentWrite, Expiry, Fault, Op, Request,
+    RequestId, WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
@@ -351,7 +351,9 @@ impl PendingWrite {
     /// their open rounds of the log.
     pub(crate) fn id(&self, view: &ShardView) -> Option<RequestId> {
         let id = self.request.request_id.filter(|_| self.applied_by.is_empty());
-        id.or_else(|| (!self.is_convergent && view.has_level_5()).then_some(RequestId(0)))
+        id.or_else(|| {
+            (!self.is_convergent && view.supports(Capability::NamedRounds)).then_some(RequestId(0))
+        })
     }
 
     /// Notes that a replica has applied an attempt. Returns whether its object is still wanted: a

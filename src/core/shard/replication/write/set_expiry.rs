@@ -19,7 +19,7 @@
 //!   is a replica. A write through another node may also get the new expiry.
 
 use super::{Goal, Versions};
-use crate::api::{Expiry, OnlyIf, Reply};
+use crate::api::{Capability, Expiry, OnlyIf, Reply};
 use crate::causality::Entry;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
@@ -74,5 +74,6 @@ fn names_origin(view: &ShardView, goal: &Goal, (old_ms, new_ms): (u64, u64)) -> 
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
     let expires_first = old_ms == 0 || (1..=old_ms).contains(&new_ms);
     let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();
-    replicas.len() > 1 && expires_first && view.has_level_5() || view.has_renewals() && is_awaited()
+    replicas.len() > 1 && expires_first && view.supports(Capability::ShortenedExpiry)
+        || view.has_renewals() && is_awaited()
 }

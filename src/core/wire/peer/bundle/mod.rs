@@ -19,14 +19,13 @@ use super::{
     FrameError, HEADER_BYTES, Header, PREFIX_BYTES, PROTOCOL_MAX, fill_prefix, kind, plain_header,
     take_body,
 };
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::limits::LINK_FRAME_BYTES_MAX;
 
 use crate::shard::{Envelope, Message};
 use fields::{Decoder, Encoder};
 
-/// The first feature level and the first protocol version that have bundles.
-const LEVEL: u32 = 5;
 const PROTOCOL: u8 = 5;
 /// A bundle takes no further message beyond this size, so small ones need not wait for large ones.
 const BUNDLE_BYTES: usize = 64 * 1024;
@@ -45,7 +44,8 @@ pub struct Bundler {
 
 impl Bundler {
     pub fn new(feature_level: Option<u32>) -> Self {
-        Self { is_enabled: feature_level >= Some(LEVEL), groups: Vec::new() }
+        let is_enabled = feature_level.is_some_and(|level| Capability::Bundles.exists_at(level));
+        Self { is_enabled, groups: Vec::new() }
     }
 
     /// Whether a message travels in a bundle.

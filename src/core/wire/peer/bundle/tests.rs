@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::api::transaction::{Impact, Statement, Transaction};
 use crate::api::value::{Evaluated, Value};
-use crate::api::{Command, PlacedBucket, Reply, RequestId};
+use crate::api::{Capability, Command, PlacedBucket, Reply, RequestId};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReplicaItem};
@@ -102,7 +102,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
 }
 
 fn frames(messages: impl IntoIterator<Item = (NodeId, Message)>) -> Vec<(NodeId, Bytes)> {
-    let (mut bundler, mut frames) = (Bundler::new(Some(LEVEL)), Vec::new());
+    let (mut bundler, mut frames) = (Bundler::new(Some(Capability::Bundles.level())), Vec::new());
     messages.into_iter().for_each(|(to, message)| bundler.add(to, message));
     bundler.finish(|to, frame| frames.push((to, frame.unwrap())));
     frames

@@ -5,8 +5,8 @@
 //! that is large from the start has its time already, and only the other replicas need to be told.
 
 use super::{Caller, Waiter};
-use crate::api::RequestId;
 use crate::api::size::Size;
+use crate::api::{Capability, RequestId};
 use crate::limits::{BATCH_KEYS_MAX, LARGE_SCRIPT_TIMEOUT_MS, TURN_STEPS};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Ballot, Body, Done, Job};
@@ -40,7 +40,9 @@ impl LargeScripts {
 
     /// Extends the deadline of a request that must run again, if the request is a large script.
     pub(crate) fn prolong(&mut self, env: &mut Env<'_, '_>, waiter: &mut Waiter, ballot: Ballot) {
-        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() || !env.cx.view.has_level_4() {
+        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none()
+            || !env.cx.view.supports(Capability::BusyLeaders)
+        {
             return;
         }
         let (now, caller) = (env.now(), &mut waiter.caller);
@@ -77,7 +79,9 @@ impl LargeScripts {
     /// Tells the other replicas that the leader is busy, unless it has just done so.
     #[cold]
     pub(crate) fn stay_busy(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
-        if !self.is_busy(env.now().plus_ms(BUSY_MS - RENEWAL_MS)) && env.cx.view.has_level_4() {
+        if !self.is_busy(env.now().plus_ms(BUSY_MS - RENEWAL_MS))
+            && env.cx.view.supports(Capability::BusyLeaders)
+        {
             self.announce(env, ballot);
         }
     }

@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
-use crate::api::{Command, Fault, Reply, RequestId, Transaction};
+use crate::api::{Capability, Command, Fault, Reply, RequestId, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
@@ -78,8 +78,12 @@ impl<'a> Evaluation<'a> {
         workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
         workspace.common_time = env.cx.clocks.write.common_time(snapshot.hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
-        let results =
-            RoundResults::new(&replica.results, recent, position, env.cx.view.has_level_3());
+        let results = RoundResults::new(
+            &replica.results,
+            recent,
+            position,
+            env.cx.view.supports(Capability::RecentResults),
+        );
         let ballot = replica.highest;
         env.page_cache
             .begin_round(env.partition, Position { ballot, entry: head.id, last: head.last });
@@ -293,7 +297,7 @@ impl<'a> Evaluation<'a> {
         absent::may_be_read(job)
             && job.task.keys().all(is_absent)
             && !self.workspace.room.is_short
-            && env.cx.view.has_level_5()
+            && env.cx.view.supports(Capability::AbsentDeletes)
             && job.task.command().is_some_and(|it| env.cx.view.check_command_placement(it).is_ok())
     }
 
@@ -380,7 +384,7 @@ impl<'a> Evaluation<'a> {
             Err(Stop::Unlisted) => transaction.needs_listing = true,
             Err(Stop::Missing(keys))
                 if keys[0].token.partition(quorums.partitions) != partition
-                    && view.has_level_5() =>
+                    && view.supports(Capability::SpanningTransactions) =>
             {
                 return Some(spanning_reply(transaction.keys.iter().cloned().chain(keys)));
             }
@@ -468,7 +472,9 @@ impl<'a> Evaluation<'a> {
                 item.object = reconcile(&item.object, later);
             }
         }
-        if let Some(carrier) = carrier.as_mut().filter(|_| env.cx.view.has_level_5()) {
+        if let Some(carrier) =
+            carrier.as_mut().filter(|_| env.cx.view.supports(Capability::SharedPayloads))
+        {
             unchanged::replies::cut_values(&mut carrier.object.entries[0], &items, env.page_bytes);
         }
         items.extend(carrier);

@@ -10,7 +10,7 @@ use crate::api::collection::paged::Head;
 use crate::api::convergent::chunks::{Wanted, members_in, searchable, with_members};
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::{Size, Spans, is_split};
-use crate::api::{Command, Download, Fault, Op, Read, Reply, Request};
+use crate::api::{Capability, Command, Download, Fault, Op, Read, Reply, Request};
 use crate::causality::{Dot, Entry, Object, encode_context};
 use crate::hash::PartitionId;
 use crate::limits::{COLLECTION_PART_BYTES, HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
@@ -37,7 +37,7 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> 
     Quorum::of_read(cx.view, request, &place.replica_set)?;
     let (reading, progress) = if let Command::GetMembers(read) = &**command {
         let mut progress = plan(&read.wanted);
-        if read.wanted == Wanted::Length && cx.view.has_level_5() {
+        if read.wanted == Wanted::Length && cx.view.supports(Capability::ChunkCounts) {
             progress.counting = Some(Counting::default());
         }
         (Reading::Members(read.wanted.clone()), progress)

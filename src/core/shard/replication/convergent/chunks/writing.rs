@@ -14,7 +14,7 @@ use crate::api::collection::Pair;
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
 use crate::api::convergent::spans::{Size, Spans, is_span, is_split, tallied};
-use crate::api::{Consistency, ConvergentWrite, Fault, Op, Request};
+use crate::api::{Capability, Consistency, ConvergentWrite, Fault, Op, Request};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
@@ -72,7 +72,7 @@ pub(crate) fn needs_chunks(cx: &Context<'_>, edit: &Edit, head: &Object) -> bool
     names > 0
         && !edit.is_removal()
         && bytes + names * ENTRY_BYTES_MAX > cx.partitions.chunked.head_bytes_max()
-        && cx.view.has_level_4()
+        && cx.view.supports(Capability::ConvergentChunks)
 }
 
 fn reads_all(edit: &Edit) -> bool {
