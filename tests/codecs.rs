@@ -7,7 +7,8 @@
 
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
 
-mod common;
+#[path = "harness/rust/mod.rs"]
+mod harness;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeSet;
@@ -90,7 +91,7 @@ fn no_input_makes_a_codec_panic_hang_or_overallocate() {
         drop(running);
     });
     let mut checked = 0;
-    while ended.recv_timeout(common::TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+    while ended.recv_timeout(harness::TIMEOUT) == Err(RecvTimeoutError::Timeout) {
         let (count, name, input) = &*LATEST.lock().unwrap();
         assert!(*count > checked, "{name} hangs on {}", input.escape_ascii());
         checked = *count;
@@ -99,8 +100,8 @@ fn no_input_makes_a_codec_panic_hang_or_overallocate() {
 }
 
 fn fuzz() {
-    let mut generator = common::generator();
-    let inputs = common::rounds(20_000, 5_000_000);
+    let mut generator = harness::generator();
+    let inputs = harness::rounds(2_000, 20_000, 5_000_000);
     let later = later_frames(&mut generator);
     for codec in [json(), resp(), commands(), frames(), later, entries(), records(), contexts()] {
         let mut most = 0;
@@ -277,7 +278,7 @@ fn commands() -> Codec {
 fn later_frames(generator: &mut Xoshiro256PlusPlus) -> Codec {
     const HEADER_BYTES: usize = 28;
     let (mut corpus, mut seen) = (frames().corpus, BTreeSet::new());
-    for _ in 0..common::rounds(10_000, 300_000) {
+    for _ in 0..harness::rounds(2_000, 10_000, 300_000) {
         let mut frame = corpus[generator.random_range(0..corpus.len())].clone();
         frame[9] = generator.random_range(2..=peer::PROTOCOL_MAX);
         // The tag of a variant is a small number, and zeros and ones are valid for most fields.

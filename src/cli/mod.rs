@@ -236,8 +236,9 @@ impl Command {
 }
 
 /// Environment variables without a flag: the log filter, test settings and credentials.
-const OWN_VARIABLES: [&str; 6] = [
+const OWN_VARIABLES: [&str; 7] = [
     "PEERAGE_LOG",
+    "PEERAGE_MEDIUM",
     "PEERAGE_FULL",
     "PEERAGE_KEEP",
     "PEERAGE_TEST_SEED",

@@ -8,7 +8,7 @@ import time
 from harness import ROOT, ErrorReply, cli, run, wait_for, wait_healthy
 from harness.case import LITTLE_MEMORY, Case, add_tagged_keys
 
-CLOCK = ("operations/shifted_clock.c", "CLOCK_SHIFT_FILE")
+CLOCK = ("harness/shifted_clock.c", "CLOCK_SHIFT_FILE")
 DISK = ("deploy/slow_fsync.c", "FSYNC_DELAY_FILE")
 FOREVER_MS = 10**9
 # Longer than a shard may be silent.

@@ -13,7 +13,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::common::{Json, Node, let_pass, wait_for};
+use crate::harness::{Json, Node, let_pass, wait_for};
 
 const WRITERS: u64 = 2;
 const KEYS_EACH: usize = 60;

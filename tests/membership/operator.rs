@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, cli, cli_with_input, printed};
-use crate::compatibility::{assert_recorded_data, log_format, start_fixture};
-use crate::seeds::wait_for_detail;
-use crate::tools::{
+use super::seeds::wait_for_detail;
+use super::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, run, settle, succeed,
     wait_for_status, wait_until_missed,
 };
+use crate::compatibility::{assert_recorded_data, log_format, start_fixture};
+use crate::harness::{Node, cli, cli_with_input, printed};
 
 #[test]
 fn a_change_shows_its_plan_and_needs_a_confirmation() {

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::common::Node;
-use crate::load::Load;
-use crate::tools::{
+use super::load::Load;
+use super::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
     wait_for_status, wait_until_missed,
 };
+use crate::harness::Node;
 
 /// Keys of 500 bytes that take some seconds to move at the lowest rate.
 const KEYS: usize = 1_000;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Json, Node, binary, cli, folder, free_port, let_pass, printed, wait_for};
+use crate::harness::{Json, Node, binary, cli, folder, free_port, let_pass, printed, wait_for};
 
 /// Waits until the node, which belongs to no cluster, says that it waits for this.
 pub(crate) fn wait_for_detail(node: &Node, text: &str) {

@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::common::{Node, binary, cli, folder, printed, wait_for};
-use crate::load::Load;
-use crate::tools::{
+use super::load::Load;
+use super::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
     wait_for_status, wait_until_missed,
 };
+use crate::harness::{Node, binary, cli, folder, printed, wait_for};
 
 #[test]
 fn a_site_is_added_under_load_and_outlives_the_first() {

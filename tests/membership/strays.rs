@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use peerage::wire::peer::{self, Frame, Refusal};
 use serde_json::json;
 
-use crate::common::{Node, Value, cli, free_port, printed, wait_for};
+use crate::harness::{Node, Value, cli, free_port, printed, wait_for};
 
 const SMALL: [&str; 2] = ["--partitions", "16"];
 

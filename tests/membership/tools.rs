@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Json, Node, cli, printed, wait_at_most};
+use crate::harness::{Json, Node, cli, printed, wait_at_most};
 
 /// A small ring keeps unoptimised nodes quick.
 pub(crate) const SMALL: [&str; 4] = ["--partitions", "32", "--shards", "2"];

@@ -3,10 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::cases::{replies, text};
-use crate::clients::wait_for_blocked;
-use crate::cluster;
-use crate::common::{Node, Resp, Value, now, wait_for};
+use super::clients::wait_for_blocked;
+use super::{cluster, replies, text};
+use crate::harness::{Node, Resp, Value, now, wait_for};
 
 /// Sends a command that blocks on `keys`, and returns once its first attempt has found nothing.
 fn block(node: &Node, keys: &str, line: &str) -> Resp {

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::cluster;
-use crate::common::{Node, Resp, cli, printed, wait_for};
-use crate::reference::Reference;
+use super::{cluster, replies, text};
+use crate::harness::{Node, RedisServer, Resp, cli, printed, wait_for};
 
 type Fields = BTreeMap<String, String>;
 
@@ -89,7 +87,7 @@ const BAD_INPUT: &str = "CLIENT LIST TYPE x|CLIENT LIST ID x|CLIENT LIST ID -1|C
 
 #[test]
 fn connections_of_all_shards_are_listed_unblocked_and_killed_as_in_redis() {
-    let Some(redis) = Reference::start() else { return };
+    let Some(redis) = RedisServer::start() else { return };
     let nodes = cluster(1, 3);
     assert_eq!(manage_connections(|| nodes[0].resp()), manage_connections(|| redis.resp()));
     let [ours, theirs] = [nodes[0].resp(), redis.resp()].map(|mut it| list(&mut it, "CLIENT INFO"));

@@ -33,9 +33,9 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use crate::common::Value;
-use crate::templates::{bits, lists, sorted_sets, streams};
-use crate::{Command, command};
+use super::templates::{bits, lists, sorted_sets, streams};
+use super::{Command, command};
+use crate::harness::Value;
 
 /// Each template with its weight. ` ; ` separates commands that follow one another. These are the
 /// ones that a transaction may contain.
@@ -450,7 +450,7 @@ fn by_value(reply: &Value) -> Value {
 fn every_supported_command_of_redis_is_drawn() {
     let is_drawn = |name: &str| {
         let templates = ALL_LOCAL.iter().chain(ALL_OTHERS).copied().flatten();
-        let lines = templates.map(|(_, line)| *line).chain(crate::newer::TEMPLATES);
+        let lines = templates.map(|(_, line)| *line).chain(crate::redis::newer_commands::TEMPLATES);
         let mut words =
             lines.flat_map(str::lines).flat_map(|line| line.split([' ', '(', '|', ')']));
         words.any(|word| word == name.to_ascii_uppercase())

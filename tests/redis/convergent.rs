@@ -4,11 +4,9 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, folder, generator, rounds, wait_for};
-use crate::reference::Reference;
-use crate::single_partition::{database, done, run};
-use crate::{cluster, command, pipeline};
+use super::single_partition::{database, done, run};
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, RedisServer, Resp, Value, cli, folder, generator, rounds, wait_for};
 
 /// Commands on the key `$k`, with a name `$n` and a value `$v`.
 const TEMPLATES: &str = "INCR $k | DECR $k | INCRBY $k $v | DECRBY $k $v | SET $k $v | GET $k | \
@@ -52,13 +50,13 @@ fn multi(client: &mut Resp, commands: &[Vec<String>]) -> Vec<Value> {
 
 #[test]
 fn commands_in_turn_through_any_node_get_the_replies_of_redis() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let (nodes, mut random) = (convergent_cluster(4), generator());
     let mut clients: Vec<Resp> = nodes.iter().map(|node| at_level(node, "quorum")).collect();
     let (mut redis, templates) = (reference.resp(), TEMPLATES.split('|').collect::<Vec<_>>());
     // A collection with this member is split.
     let long = "l".repeat(5_000);
-    for _ in 0..rounds(500, 10_000) {
+    for _ in 0..rounds(100, 500, 10_000) {
         let mut draw = || {
             let mut words = command(templates.choose(&mut random).unwrap());
             for word in &mut words {

@@ -4,10 +4,9 @@ use std::ops::Range;
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, wait_for};
-use crate::single_partition::{done, run};
-use crate::{cluster, cluster_with};
+use super::single_partition::{done, run};
+use super::{cluster, cluster_with, replies, text};
+use crate::harness::{Node, Resp, wait_for};
 
 fn fill(client: &mut Resp, head: &str, pattern: &str, numbers: Range<usize>) {
     let words: Vec<String> = numbers.map(|it| pattern.replace('#', &it.to_string())).collect();

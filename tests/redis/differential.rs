@@ -4,11 +4,9 @@ use std::fmt::Write as _;
 
 use rand::RngExt as _;
 
-use crate::cases::text;
-use crate::commands::{Generator, agrees};
-use crate::common::{Node, Resp, Value, generator, rounds};
-use crate::reference::Reference;
-use crate::{Command, cluster, command, pipeline};
+use super::commands::{Generator, agrees};
+use super::{Command, cluster, command, pipeline, text};
+use crate::harness::{Node, RedisServer, Resp, Value, generator, rounds};
 
 /// The kinds of sequences.
 #[derive(Clone, Copy, Debug)]
@@ -51,12 +49,12 @@ fn five_nodes_answer_as_redis_does() {
 
 #[test]
 fn standalone_mode_answers_as_redis_does() {
-    compare(crate::order::standalone);
+    compare(super::order::standalone);
 }
 
 #[test]
 fn a_linearizable_database_answers_as_redis_does() {
-    compare(crate::order::linearizable);
+    compare(super::order::linearizable);
 }
 
 #[test]
@@ -73,14 +71,14 @@ fn collections_with_a_page_for_each_element_answer_as_in_redis() {
 /// may not run, and the commands within scripts.
 #[test]
 fn a_monitor_sees_the_commands_that_it_does_in_redis() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let (nodes, mut generator) = (cluster(1, 2), Generator::new(generator()));
     let mut servers = [[nodes[0].resp(), nodes[0].resp()], [reference.resp(), reference.resp()]];
     for [_, monitor] in &mut servers {
         assert_eq!(text(&monitor.say("MONITOR")), "OK");
     }
     let mut compared = 0;
-    for _ in 0..rounds(200, 5_000) {
+    for _ in 0..rounds(200, 200, 5_000) {
         generator.begin(5);
         let commands = generator.draw();
         let mut all_run = !commands.iter().any(|it| it[0] == "WATCH" || it[0] == "DISCARD");
@@ -114,10 +112,10 @@ fn monitored(monitor: &mut Resp) -> Vec<String> {
 }
 
 fn compare(start: impl FnOnce() -> Vec<Node>) {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let nodes = start();
     let mut generator = Generator::new(generator());
-    let sequences = rounds(20, 300);
+    let sequences = rounds(4, 20, 300);
     let mut differences = Vec::new();
     for kind in [Kind::OneKey, Kind::SeveralKeys, Kind::ThreeClients] {
         let before = differences.len();
@@ -135,7 +133,12 @@ fn compare(start: impl FnOnce() -> Vec<Node>) {
 }
 
 /// Runs one sequence, compares what it has left, and empties both servers.
-fn run(kind: Kind, generator: &mut Generator, nodes: &[Node], reference: &Reference) -> Transcript {
+fn run(
+    kind: Kind,
+    generator: &mut Generator,
+    nodes: &[Node],
+    reference: &RedisServer,
+) -> Transcript {
     let (keys, clients, turns, lengths) = match kind {
         Kind::OneKey => (1, 1, 1, 4..16),
         Kind::SeveralKeys => (5, 1, 1, 8..32),

@@ -1,10 +1,8 @@
 //! DUMP and RESTORE exchange every type with Redis, in both directions.
 
-use crate::cases::{replies, text};
-use crate::commands::agrees;
-use crate::common::{Node, Resp};
-use crate::reference::Reference;
-use crate::{cluster, command, pipeline};
+use super::commands::agrees;
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, RedisServer, Resp};
 
 /// Each key, the command that adds the element `@` with the number `#`, and the one that reads it.
 const KINDS: [(&str, &str, &str); 7] = [
@@ -32,7 +30,7 @@ fn copy(key: &str, from: &mut Resp, to: &mut Resp) {
 
 #[test]
 fn every_type_travels_from_redis_and_back() {
-    let Some(reference) = Reference::start_with(&["--sanitize-dump-payload", "yes"]) else {
+    let Some(reference) = RedisServer::start_with(&["--sanitize-dump-payload", "yes"]) else {
         return;
     };
     let nodes = cluster(3, 1);

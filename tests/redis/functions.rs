@@ -1,9 +1,7 @@
 //! Libraries of functions are stored, replicated and backed up, and behave as in Redis.
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, folder, printed, wait_for};
-use crate::reference::Reference;
-use crate::{cluster, cluster_with, command, pipeline};
+use super::{cluster, cluster_with, command, pipeline, replies, text};
+use crate::harness::{Node, RedisServer, Resp, Value, cli, folder, printed, wait_for};
 
 /// Sources that cannot be loaded. `%` stands for a first line, `R` for `redis.register_function`,
 /// and `F` for a function.
@@ -93,7 +91,7 @@ fn libraries_survive_a_pause_a_crash_and_a_restore() {
 
 #[test]
 fn errors_and_dumps_are_those_of_redis() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let nodes = cluster(1, 1);
     let mut clients = [nodes[0].resp(), reference.resp()];
     for client in &mut clients {

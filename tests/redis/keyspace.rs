@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, printed, wait_for};
-use crate::reference::Reference;
-use crate::{cluster, command, pipeline};
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, RedisServer, Resp, Value, cli, printed, wait_for};
 
 fn primary() -> Vec<Node> {
     Node::cluster(1, &["--mode", "primary-secondary"])
@@ -38,7 +36,7 @@ fn a_flush_also_removes_the_keys_that_have_expired() {
 
 #[test]
 fn info_counts_the_keys_with_a_ttl_as_redis_does_also_after_a_restart() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let mut nodes = cluster(1, 2);
     let before = "SET a 1 | SET b 1 EX 900 | SET b 2 EX 800 | SET c 1 EX 900 | DEL c | HSET h f 1
         | EXPIRE h 900 | SELECT 4 | SET a 1 | SET b 1 | SELECT 9 | SET a 1 EX 900 | SET b 1 EX 900";

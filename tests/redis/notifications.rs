@@ -1,9 +1,7 @@
 //! Keyspace notifications, compared with those of `redis-server`.
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, wait_for};
-use crate::reference::Reference;
-use crate::{cluster_with, single_partition::done};
+use super::{cluster_with, replies, single_partition::done, text};
+use crate::harness::{Node, RedisServer, Resp, Value, wait_for};
 
 const ON: [&str; 2] = ["--notify-keyspace-events", "KEA"];
 
@@ -61,7 +59,7 @@ fn expect(subscriber: &mut Resp, events: &[&str]) {
 
 #[test]
 fn subscribers_on_every_node_hear_what_those_of_redis_hear() {
-    let Some(redis) = Reference::start_with(&ON) else { return };
+    let Some(redis) = RedisServer::start_with(&ON) else { return };
     let nodes = cluster_with(3, 2, &ON);
     let (mut reference, mut expected) = (redis.resp(), subscriber(redis.resp()));
     let mut subscribers: Vec<Resp> = nodes.iter().map(|node| subscriber(node.resp())).collect();

@@ -2,11 +2,10 @@
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, wait_for};
-use crate::single_partition::done;
-use crate::spanning::{beside, last};
-use crate::{cluster, cluster_with, command, pipeline};
+use super::single_partition::done;
+use super::spanning::{beside, last};
+use super::{cluster, cluster_with, command, pipeline, replies, text};
+use crate::harness::{Node, Resp, Value, wait_for};
 
 pub(crate) fn standalone() -> Vec<Node> {
     cluster_with(3, 2, &["--redis-mode", "standalone"])

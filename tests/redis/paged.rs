@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use crate::cases::text;
-use crate::commands::agrees;
-use crate::common::disk::SmallDisk;
-use crate::common::{self, Node, Resp, Value, wait_for};
-use crate::reference::Reference;
-use crate::{Command, cluster, command, pipeline};
+use super::commands::agrees;
+use super::{Command, cluster, command, pipeline, text};
+use crate::harness::disk::SmallDisk;
+use crate::harness::{self, Node, RedisServer, Resp, Value, wait_for};
 
 /// With their padding, so many elements are above 1 MiB and make trees of three levels.
 const ELEMENTS: usize = 1_200;
@@ -45,7 +43,7 @@ fn filling() -> Vec<Vec<Command>> {
     pipelines
 }
 
-fn compare(node: &Node, reference: &Reference, lines: &str) {
+fn compare(node: &Node, reference: &RedisServer, lines: &str) {
     let (mut ours, mut redis) = (node.resp(), reference.resp());
     for line in lines.split('|') {
         let (ours, redis) = (ours.say(line), redis.say(line));
@@ -56,7 +54,7 @@ fn compare(node: &Node, reference: &Reference, lines: &str) {
 
 #[test]
 fn large_collections_answer_as_in_redis_also_from_the_disk() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let mut nodes = cluster(3, 1);
     for batch in &filling() {
         assert_eq!(pipeline(&mut nodes[0].resp(), batch), pipeline(&mut reference.resp(), batch));
@@ -78,7 +76,7 @@ fn large_collections_answer_as_in_redis_also_from_the_disk() {
 
 #[test]
 fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let nodes = cluster(1, 1);
     let numbers: Vec<usize> = (0..3_600).collect();
     for numbers in numbers.chunks(BATCH) {
@@ -95,8 +93,8 @@ fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
     let removal = format!("MULTI|ZREMRANGEBYSCORE z 0 7|ZADD z NX 8 {back}|{reads}|EXEC");
     compare(&nodes[0], &reference, &removal);
     assert!(nodes[0].resp().say("MEMORY USAGE z").int() < 800_000);
-    let salvaged = common::cli(&["salvage", "z", "z", "--replace", "--addr", &nodes[0].addr()]);
-    assert!(salvaged.status.success(), "{}", common::printed(&salvaged));
+    let salvaged = harness::cli(&["salvage", "z", "z", "--replace", "--addr", &nodes[0].addr()]);
+    assert!(salvaged.status.success(), "{}", harness::printed(&salvaged));
     compare(&nodes[0], &reference, &reads);
 }
 
@@ -111,7 +109,7 @@ fn a_small_change_of_a_large_collection_writes_less_than_one_page_of_each_tree()
         assert_eq!(client.say(&format!("ZADD z {}", pairs.join(" "))).int(), 200);
     }
     let appended = || {
-        common::let_pass(std::time::Duration::from_millis(1_200));
+        harness::let_pass(std::time::Duration::from_millis(1_200));
         let info =
             String::from_utf8_lossy(nodes[0].resp().say("INFO everything").bytes()).into_owned();
         let line = info.lines().find_map(|line| line.strip_prefix("storage_appended_bytes:"));
@@ -170,7 +168,7 @@ fn a_collection_beyond_one_reply_is_refused_with_the_ranged_command() {
 #[test]
 fn scattered_removals_on_a_full_disk_leave_room_to_delete() {
     let Some(disk) = SmallDisk::mount(12) else {
-        return common::skip("mounting a small disk needs root");
+        return harness::skip("mounting a small disk needs root");
     };
     let mut node = Node::new("n1");
     node.data = disk.path().join("data");

@@ -2,9 +2,8 @@
 
 use peerage::limits::{SUBSCRIBER_BYTES_MAX, SUBSCRIPTION_BYTES_MAX};
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Value, wait_for};
-use crate::{cluster, command, pipeline};
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, Value, wait_for};
 
 #[test]
 fn every_subscriber_of_the_cluster_gets_each_message_once_and_in_order() {

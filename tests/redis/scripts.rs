@@ -1,8 +1,7 @@
 //! Scripts: their sandbox, their limits and their cache.
 
-use crate::cases::{replies, text};
-use crate::cluster;
-use crate::common::{Node, Resp, Value};
+use super::{cluster, replies, text};
+use crate::harness::{self, Node, Resp, Value};
 
 /// Runs a script that declares the key `k`.
 fn eval(client: &mut Resp, source: &str) -> Value {
@@ -45,7 +44,7 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
 
 #[test]
 fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
-    let (nodes, jobs) = (cluster(1, 1), crate::common::rounds(15_000, 50_000));
+    let (nodes, jobs) = (cluster(1, 1), harness::rounds(15_000, 15_000, 50_000));
     let mut client = nodes[0].resp();
     let sum = |(first, last): (usize, usize), call: &str| {
         format!(
@@ -182,7 +181,7 @@ fn a_script_with_a_request_id_must_declare_a_key_and_then_runs_once() {
 fn a_script_sees_the_version_that_the_node_reports() {
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
-    let version = crate::clients::info(&mut client, "redis_version");
+    let version = super::clients::info(&mut client, "redis_version");
     let number = version.split('.').fold(0, |sum, part| 256 * sum + part.parse::<i64>().unwrap());
     assert_eq!(client.say("EVAL return(redis.REDIS_VERSION) 0").bytes(), version.as_bytes());
     assert_eq!(client.say("EVAL return(redis.REDIS_VERSION_NUM) 0").int(), number);

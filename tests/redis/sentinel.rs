@@ -1,8 +1,8 @@
 //! Every node as a Sentinel. `tests/show/sentinel.sh` has the client libraries.
 
-use crate::cases::{replies, text};
-use crate::common::disk::SmallDisk;
-use crate::common::{Node, skip, wait_for};
+use super::{replies, text};
+use crate::harness::disk::SmallDisk;
+use crate::harness::{Node, skip, wait_for};
 
 const QUESTION: [&[u8]; 3] = [b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", b"shop"];
 

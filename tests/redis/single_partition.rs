@@ -5,9 +5,8 @@ use std::thread;
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::cluster;
-use crate::common::{Node, Resp, cli, folder, printed, wait_for};
+use super::{cluster, replies, text};
+use crate::harness::{Node, Resp, cli, folder, printed, wait_for};
 
 /// Runs the command line against a node, and returns whether it succeeded and what it printed.
 pub(crate) fn run(node: &Node, line: &str) -> (bool, String) {

@@ -2,10 +2,8 @@
 
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, printed, wait_for};
-use crate::reference::Reference;
-use crate::{cluster, command, pipeline};
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, RedisServer, Resp, Value, cli, printed, wait_for};
 
 /// The entries, oldest first.
 fn entries(client: &mut Resp) -> Vec<Vec<Value>> {
@@ -38,7 +36,7 @@ pub(crate) fn guarded(options: &[&str]) -> (Node, [String; 2]) {
 
 #[test]
 fn the_slow_log_and_its_settings_answer_as_in_redis() {
-    let Some(reference) = Reference::start() else { return };
+    let Some(reference) = RedisServer::start() else { return };
     let nodes = cluster(1, 2);
     let words = |count: usize| "x ".repeat(count);
     let script = format!(

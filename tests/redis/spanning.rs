@@ -2,10 +2,9 @@
 
 use std::thread;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, rounds};
-use crate::single_partition::done;
-use crate::{cluster, cluster_with, command, pipeline};
+use super::single_partition::done;
+use super::{cluster, cluster_with, command, pipeline, replies, text};
+use crate::harness::{Node, Resp, Value, rounds};
 
 /// The reply to the last of these commands.
 pub(crate) fn last(client: &mut Resp, commands: &str) -> Value {
@@ -18,7 +17,7 @@ pub(crate) fn beside(nodes: &[Node], writes: &str, mut check: impl FnMut(&mut Re
     let (mut writer, mut reader) = (nodes[0].resp(), nodes[nodes.len() - 1].resp());
     thread::scope(|scope| {
         let writing = scope.spawn(|| {
-            for round in 1..=rounds(30, 1_000) {
+            for round in 1..=rounds(10, 30, 1_000) {
                 let reply = last(&mut writer, &writes.replace('#', &round.to_string()));
                 assert!(!matches!(reply, Value::Error(_)), "{writes}: {reply:?}");
             }
@@ -107,7 +106,7 @@ fn only_one_of_two_transactions_deletes_a_key() {
     let nodes = cluster(3, 1);
     let mut clients = [nodes[0].resp(), nodes[1].resp()];
     clients[0].say("KV.CONSISTENCY LEVEL quorum");
-    for _ in 0..rounds(30, 1_000) {
+    for _ in 0..rounds(10, 30, 1_000) {
         assert_eq!(text(&clients[0].say("SET a 1")), "OK");
         for client in &mut clients {
             replies(client, "MULTI | DEL a | SET b 1");

@@ -1,9 +1,8 @@
 //! `--redis-mode standalone`: a cluster that stands in for one Redis server.
 
-use crate::cases::{replies, text};
-use crate::common::{folder, wait_for};
-use crate::single_partition::{database, done};
-use crate::{cluster, cluster_with};
+use super::single_partition::{database, done};
+use super::{cluster, cluster_with, replies, text};
+use crate::harness::{folder, wait_for};
 
 #[test]
 fn every_database_combines_any_keys_and_no_node_reports_a_cluster() {

@@ -2,10 +2,9 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::cases::replies;
-use crate::common::{Node, Value, cli, printed, wait_for};
-use crate::slow_log::guarded;
-use crate::{cluster, command, pipeline};
+use super::slow_log::guarded;
+use super::{cluster, command, pipeline, replies};
+use crate::harness::{Node, Value, cli, printed, wait_for};
 
 const NASTY: &[u8] = b"\x1b[2J\r\n\xc2\x9b\xff";
 

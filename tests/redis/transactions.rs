@@ -5,9 +5,8 @@ use std::thread;
 use peerage::limits::COMMAND_KEYS_MAX;
 use serde_json::json;
 
-use crate::cases::{replies, text};
-use crate::common::{Node, Resp, Value, cli, printed, wait_for};
-use crate::{cluster, command, pipeline};
+use super::{cluster, command, pipeline, replies, text};
+use crate::harness::{Node, Resp, Value, cli, printed, wait_for};
 
 /// The reply to the EXEC of these commands.
 fn exec(client: &mut Resp, commands: &str) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::{Node, Resp, Value};
+use crate::harness::{Node, Resp, Value};
 use crate::page::{Page, code, code_list};
 use crate::source::{after, definition, literals, read};
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::common::{binary, printed};
+use crate::harness::{binary, printed};
 use crate::source::identifier;
 
 /// The long help of one command.

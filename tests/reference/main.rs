@@ -12,9 +12,9 @@
 
 mod command_line;
 mod commands;
-#[path = "../common/mod.rs"]
-mod common;
 mod errors;
+#[path = "../harness/rust/mod.rs"]
+mod harness;
 mod help;
 mod limits;
 mod metrics;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::common::{Node, folder, free_port, wait_for};
+use crate::harness::{Node, folder, free_port, wait_for};
 use crate::help::output;
 use crate::page::{Page, code, code_list};
 use crate::source::{after, between, identifier, literals, read};

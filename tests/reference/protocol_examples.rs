@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::common::Node;
+use crate::harness::Node;
 use crate::source::{definition, literals, read};
 
 const PAGE: &str = "docs/protocols.md";

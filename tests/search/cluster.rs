@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, rounds, wait_at_most};
-use crate::{
+use super::{
     INDEXING, SMALL, ask, corpus, enable, eventually, keys, load, lone_node, ok, wait_indexed,
 };
+use crate::harness::{Node, rounds, wait_at_most};
 
 /// The hits and totals of these queries, with their scores.
 pub(crate) fn top_tens(node: &Node, queries: &[String]) -> Vec<Value> {
@@ -74,7 +74,7 @@ fn a_fresh_search_or_a_session_finds_each_write_through_another_node() {
         wait_indexed(node, INDEXING);
     }
     let mut clients: Vec<_> = nodes.iter().map(Node::json).collect();
-    let (fresh, mut session) = (rounds(100, 1_000), json!(""));
+    let (fresh, mut session) = (rounds(20, 100, 1_000), json!(""));
     for number in 0..fresh + 30 {
         let (key, word) = (format!("k{number}"), format!("word{number}"));
         let mut set = json!({"cmd": "SET", "key": key, "value": word, "level": "quorum"});

@@ -4,13 +4,13 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::common::{self, Node};
-use crate::{INDEXING, SMALL, enable, eventually, keys, wait_indexed};
+use super::{INDEXING, SMALL, enable, eventually, keys, wait_indexed};
+use crate::harness::{self, Node};
 
 /// Runs a Redis command that must succeed.
 fn say(node: &Node, line: &str) {
     let reply = node.resp().say(line);
-    assert!(!matches!(reply, common::Value::Error(_)), "{line:.80}: {reply:?}");
+    assert!(!matches!(reply, harness::Value::Error(_)), "{line:.80}: {reply:?}");
 }
 
 fn search(node: &Node, query: &str, is_fresh: bool) -> Value {
@@ -75,7 +75,7 @@ fn words_in_paged_collections_are_found_until_they_are_removed() {
 
 #[test]
 fn the_beginning_of_a_large_collection_is_indexed_and_its_hit_has_no_value() {
-    let node = crate::lone_node(&[]);
+    let node = super::lone_node(&[]);
     enable(&node, "text");
     wait_indexed(&node, INDEXING);
     let filler = "-".repeat(100_000);
@@ -89,7 +89,7 @@ fn the_beginning_of_a_large_collection_is_indexed_and_its_hit_has_no_value() {
     assert_eq!(found(&node, "w11", true), "");
     assert_eq!(value(&node, "w10"), Value::Null);
     say(&node, "LPOP list");
-    common::wait_for("the next element", || {
+    harness::wait_for("the next element", || {
         (keys(&search(&node, "w11", false)) == ["list"]).then_some(())
     });
 }

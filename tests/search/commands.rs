@@ -1,14 +1,13 @@
 //! The interfaces of search on one node, and bad input.
 
-use std::process::Command;
 use std::time::Duration;
 
 use peerage::client::Client;
 use serde_json::{Value, json};
 
-use crate::common::json::mismatch;
-use crate::common::{Node, cli, cli_with_input, printed, wait_for};
-use crate::{INDEXING, ask, enable, keys, load, lone_node, ok, run, wait_indexed};
+use super::{INDEXING, ask, enable, keys, load, lone_node, ok, run, wait_indexed};
+use crate::harness::json::mismatch;
+use crate::harness::{Node, cli, cli_with_input, printed, python, wait_for};
 
 const TOKYO: &str = "\u{6771}\u{4eac}";
 
@@ -207,11 +206,7 @@ assert client.search_prefix('do', limit=1).total == 2
 assert client.term_frequency('brown') == 2
 assert list(client.terms('do')) == [('dog', 1), ('dogs', 1)]
 ";
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python");
-    match Command::new("python3").args(["-c", script, &node.addr()]).current_dir(folder).output() {
-        Ok(output) => assert!(output.status.success(), "{}", printed(&output)),
-        Err(error) => eprintln!("the Python client is not tested: python3: {error}"),
-    }
+    python(script, &node);
 }
 
 #[test]

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cluster::{check_five_nodes, top_tens};
-use crate::common::full;
-use crate::meaning::model_dir;
-use crate::{enable, eventually, keys, load, lone_node, wait_indexed};
+use super::cluster::{check_five_nodes, top_tens};
+use super::meaning::model_dir;
+use super::{enable, eventually, keys, load, lone_node, wait_indexed};
+use crate::harness::{self};
 
 struct Collection {
     /// Each abstract under its number. An abstract begins with its title.
@@ -31,7 +31,7 @@ impl Collection {
         let (Ok(all), Ok(queries), Ok(judgements)) =
             (read("cran.all"), read("cran.qry"), read("cranqrel"))
         else {
-            crate::common::skip(&format!("the collection is not in {}", folder.display()));
+            harness::skip(&format!("the collection is not in {}", folder.display()));
             return None;
         };
         let texts = |file: &str| -> Vec<String> {
@@ -77,7 +77,7 @@ fn bm25_ranks_cranfield_well() {
     let ndcg = collection.ndcg(&replies);
     println!("nDCG@10 by text: {ndcg:.4}");
     assert!(ndcg >= 0.36, "{ndcg}");
-    if full() {
+    if is_full() {
         check_five_nodes(&collection.documents, &collection.queries, &replies);
     }
 }
@@ -85,8 +85,8 @@ fn bm25_ranks_cranfield_well() {
 /// Only in the long form: it embeds 1,400 abstracts.
 #[test]
 fn hybrid_search_beats_text_on_cranfield() {
-    if !full() {
-        return crate::common::skip("it needs PEERAGE_FULL=1");
+    if !is_full() {
+        return harness::skip("it needs PEERAGE_FULL=1");
     }
     let Some((collection, model)) = Collection::read().zip(model_dir()) else { return };
     let node = lone_node(&["--model-dir", model.to_str().unwrap()]);

@@ -1,14 +1,13 @@
 //! Search by the fields of JSON values and hashes, through every front end.
 
-use std::process::Command;
 use std::time::Duration;
 
 use peerage::client::Client;
 use serde_json::{Value, json};
 
-use crate::common::{self, Node, cli, printed};
-use crate::meaning::model_dir;
-use crate::{INDEXING, SMALL, ask, enable, eventually, keys, load, lone_node, run, wait_indexed};
+use super::meaning::model_dir;
+use super::{INDEXING, SMALL, ask, enable, eventually, keys, load, lone_node, run, wait_indexed};
+use crate::harness::{self, Node, cli, printed, python};
 
 const PEOPLE: [(&str, &str); 4] = [
     ("ada", r#"{"city":"London","age":36,"note":"writes\nprograms","home":{"zip":"W1"}}"#),
@@ -127,7 +126,7 @@ fn redis_clients_and_the_command_line_search_by_field() {
     assert_eq!((london[0].bytes(), london[1].int()), (&b"London"[..], 2));
     let next = node.resp().say(&format!("{line} CURSOR {}", cursor.bytes().escape_ascii()));
     assert_eq!(next.array()[11].array()[0].array()[1].bytes(), b"bob");
-    assert!(matches!(node.resp().say("KV.SEARCH * DESC"), common::Value::Error(_)));
+    assert!(matches!(node.resp().say("KV.SEARCH * DESC"), harness::Value::Error(_)));
 
     assert!(run(&node, &["search", "-city:*", "-o", "table"]).starts_with("dee "));
     let all = run(&node, &["search", "--sort", "-age", "--all", "--limit", "1", "-o", "jsonl"]);
@@ -158,12 +157,7 @@ from peerage import KVClient
 client = KVClient(addresses=[sys.argv[1]], timeout=15)
 print([hit.key for hit in client.search_all('age:>0', sort='-age', page_size=2)])
 print(client.search(filter='age:>9', count_by=['city']).counts)";
-    let output = Command::new("python3")
-        .args(["-c", script, &node.addr()])
-        .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python"))
-        .output()
-        .unwrap();
-    let said = printed(&output);
+    let Some(said) = python(script, &node) else { return };
     assert!(said.starts_with("['cy', 'ada', 'bob']\n{'city': {'London': 2}}\n"), "{said}");
     assert!(said.contains("UserWarning: some values of age are text"), "{said}");
 }

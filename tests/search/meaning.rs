@@ -7,8 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, binary, folder, printed};
-use crate::{INDEXING, ask, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
+use super::{INDEXING, ask, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
+use crate::harness::{self, Node, binary, folder, printed};
 
 /// No query shares a word with the value that it is to find.
 const VALUES: [(&str, &str); 5] = [
@@ -33,9 +33,7 @@ pub(crate) fn model_dir() -> Option<PathBuf> {
         .or(default)
         .filter(|it| it.join("model.safetensors").exists());
     if found.is_none() {
-        let text = "the embedding model is absent; run `peerage model fetch`";
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{text}");
-        crate::common::skip(text);
+        harness::skip_without("the embedding model; run `peerage model fetch`");
     }
     found
 }

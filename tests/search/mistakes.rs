@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, cli, printed};
-use crate::{enable, eventually, keys, load, lone_node};
+use super::{enable, eventually, keys, load, lone_node};
+use crate::harness::{Node, cli, printed};
 
 fn cities() -> Node {
     let node = lone_node(&[]);

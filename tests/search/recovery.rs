@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::common::disk::SmallDisk;
-use crate::common::{Node, skip, wait_for};
-use crate::{INDEXING, corpus, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
+use super::{INDEXING, corpus, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
+use crate::harness::disk::SmallDisk;
+use crate::harness::{Node, skip, wait_for};
 
 /// Damages the index folder of a stopped node.
 type Damage = fn(&Node);

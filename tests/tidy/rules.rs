@@ -479,7 +479,7 @@ pub(crate) fn no_ignored_tests(file: &File) -> Vec<String> {
 
 pub(crate) fn no_sleeping_tests(file: &File) -> Vec<String> {
     let here = file.is_source()
-        && !file.path.starts_with("tests/common/")
+        && !file.path.starts_with("tests/harness/rust/")
         && !file.path.starts_with("src/server/");
     let sleeps = here && has_word(&file.code, "sleep(");
     if sleeps { vec!["sleeps; poll with a deadline instead".to_owned()] } else { vec![] }

@@ -1,7 +1,7 @@
 //! The templates for streams. They leave out `*` ids, and idle times are compared with thresholds
 //! of 0 or several minutes, so that the clock decides nothing.
 
-use crate::common::Value;
+use crate::harness::Value;
 
 /// Ids that `XADD` with `0-*` and `1-*` makes, and a few others.
 pub(crate) const IDS: [&str; 12] =

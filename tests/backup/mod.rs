@@ -1,0 +1,5 @@
+//! Backups and restores.
+
+mod beside_transactions;
+mod large_collections;
+mod restore;

@@ -1,0 +1,7 @@
+//! The command line, its settings and the prompt of `dev`.
+
+mod arguments;
+mod data_commands;
+mod dev_prompt;
+mod settings;
+mod usability;

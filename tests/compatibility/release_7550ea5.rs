@@ -1,0 +1,115 @@
+//! What release 7550ea5 stored at feature level 5: bundled votes, shared values, open intents,
+//! functions, a backup, a continuous backup, a feed cursor and a rehearsal.
+
+use serde_json::json;
+
+use super::release_93ecfef::{assert_lasts, assert_masterless_data, elements, upgrade_under_load};
+use super::{
+    assert_feed_resumes, assert_first_results, assert_recorded_data, call, copy_files,
+    fixture_nodes, flatten, in_database_1, log_format, recorded_text, restore_backup, words,
+};
+use crate::harness::{Node, cli, folder};
+use crate::membership::tools::{assert_verified, succeed};
+
+const RELEASE: &str = "7550ea5";
+
+/// Starts the last `count` of a fixture's three nodes.
+fn start(fixture: &str, count: usize) -> Vec<Node> {
+    let mut nodes = fixture_nodes(RELEASE, fixture, 3);
+    nodes[3 - count..].iter_mut().for_each(Node::start);
+    nodes[3 - count..].iter().for_each(Node::wait_ready);
+    nodes
+}
+
+fn assert_shared_value(node: &Node) {
+    assert_eq!(words(node, "GET shared"), ["0123456789".repeat(2_000)]);
+}
+
+fn assert_level_5_data(node: &Node) {
+    assert_shared_value(node);
+    assert_lasts(node, "db1", "shared");
+    assert_eq!(words(node, "MGET from to"), ["-3", "3"]);
+    assert_eq!(words(node, "FCALL read 1 to"), ["3"]);
+}
+
+/// Checks the masterless cluster's data as of an increment of its continuous backup.
+fn assert_restore_point(node: &Node, point: u8) {
+    assert_masterless_data(node);
+    assert_level_5_data(node);
+    let cart = call(node, &json!({"cmd": "GET", "bucket": "mult", "key": "cart"}));
+    assert_eq!((&cart["value"], &cart["siblings"]), (&json!("milk"), &json!(2)));
+    assert_eq!(words(node, "GET point"), [point.to_string()]);
+    assert_eq!(words(node, "EXISTS doomed"), [if point < 2 { "1" } else { "0" }]);
+    let pushed = (1..=point).map(|number| number.to_string()).collect();
+    assert_eq!(words(node, "LRANGE growing 0 -1"), [elements(), pushed].concat());
+}
+
+#[test]
+fn directories_with_functions_and_shared_values_open_whole_before_and_after_the_upgrade() {
+    let mut nodes = start("masterless", 3);
+    let transfer: [&[&[u8]]; 4] =
+        [&[b"MULTI"], &[b"DECRBY", b"from", b"3"], &[b"INCRBY", b"to", b"3"], &[b"EXEC"]];
+    for node in &nodes {
+        assert_restore_point(node, 2);
+        assert_first_results(node);
+        assert_eq!(flatten(&in_database_1(node, Some("de"), &transfer)), ["-3", "3"]);
+        assert_eq!(node.status()["feature_level"], 5);
+        assert_eq!(log_format(node), 5);
+    }
+    assert_feed_resumes(RELEASE, &nodes[0]);
+    upgrade_under_load(&mut nodes);
+    assert_restore_point(&nodes[0], 2);
+}
+
+#[test]
+fn secondaries_go_on_from_their_directories_and_the_primary_rejoins() {
+    let mut nodes = start("primary-secondary", 2);
+    assert_eq!(words(&nodes[1], "GET last"), ["5"]);
+    nodes[0].start();
+    nodes[0].wait_ready();
+    assert_recorded_data(&nodes[0]);
+    assert_level_5_data(&nodes[0]);
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn a_majority_recovers_acknowledged_writes_from_its_bundled_votes() {
+    let nodes = start("votes", 2);
+    for number in 0..16 {
+        assert_eq!(words(&nodes[1], &format!("HGET hash{number} f")), [number.to_string()]);
+    }
+    assert_shared_value(&nodes[1]);
+}
+
+#[test]
+fn open_intents_are_applied_only_if_their_transaction_was_committed() {
+    for (fixture, from, to) in [("committed", "-3", "3"), ("undecided", "0", "0")] {
+        let nodes = start(fixture, 3);
+        assert_eq!(words(&nodes[1], "INCRBY from 0"), [from], "{fixture}");
+        assert_eq!(words(&nodes[1], "INCRBY to 0"), [to], "{fixture}");
+    }
+}
+
+#[test]
+fn a_backup_restores_whole() {
+    assert_restore_point(&restore_backup(RELEASE), 2);
+}
+
+#[test]
+fn a_continuous_backup_restores_to_each_increment() {
+    let backup = folder();
+    copy_files(RELEASE, "continuous/", backup.path());
+    let earlier = format!(" --at {}", recorded_text(RELEASE, "between"));
+    for (point, time) in [(1, earlier.as_str()), (2, "")] {
+        let node = Node::cluster(1, &["--partitions", "16"]).remove(0);
+        succeed(&node, &format!("backup restore {} --yes{time}", backup.path().display()));
+        assert_restore_point(&node, point);
+    }
+}
+
+#[test]
+fn a_rehearsal_meets_its_expectations() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/7550ea5/rehearsal.toml");
+    let output = cli(&["sim", "run", path]);
+    assert!(output.status.success(), "{output:?}");
+}

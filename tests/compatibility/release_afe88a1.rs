@@ -1,0 +1,147 @@
+//! What release afe88a1 stored at feature level 3: paged collections, stream groups, sites, bucket
+//! policies, a search index, a backup and a feed cursor.
+
+use serde_json::{Value, json};
+
+use super::{
+    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
+    fixture_nodes, log_format, recorded_text, restore_backup, words,
+};
+use crate::harness::{Node, wait_for};
+use crate::membership::tools::{assert_verified, member, succeed};
+
+const RELEASE: &str = "afe88a1";
+/// The site of each node of the fixture `sites`.
+const SITES: [&str; 3] = ["eu", "eu", "us"];
+
+fn start_sites() -> Vec<Node> {
+    let mut nodes = fixture_nodes(RELEASE, "sites", SITES.len());
+    for (node, site) in nodes.iter_mut().zip(SITES) {
+        assert!(node.data.join("index/checkpoint").exists());
+        node.options(&["--site", site]);
+        node.start();
+    }
+    nodes.iter().for_each(Node::wait_ready);
+    nodes
+}
+
+/// The buckets of the fixture `sites`, as the release listed them.
+fn recorded_buckets() -> Vec<Value> {
+    serde_json::from_str(&recorded_text(RELEASE, "buckets.json")).unwrap()
+}
+
+fn assert_collections(node: &Node) {
+    for (size, length) in [("inline", 3), ("paged", 48)] {
+        let elements: Vec<String> = (0..length).map(|it| format!("{it:02}").repeat(50)).collect();
+        let read = |line: &str| words(node, &line.replace("SIZE", size)).join(" ");
+        let each = |pattern: &str| {
+            let numbered = (10..).map(|number: u8| pattern.replace('N', &number.to_string()));
+            let parts = elements.iter().zip(numbered).map(|(it, text)| text.replace('E', it));
+            parts.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(read("HGETALL SIZE:hash"), each("N E"));
+        assert_eq!(read("SMEMBERS SIZE:set"), each("E"));
+        assert_eq!(read("LRANGE SIZE:list 0 -1"), each("E"));
+        assert_eq!(read("ZRANGE SIZE:zset 0 -1 WITHSCORES"), each("E N"));
+        assert_eq!(read("XRANGE SIZE:stream - +"), each("N-0 f E"));
+        assert_eq!(read("XPENDING SIZE:stream workers"), "1 11-0 11-0 ada 1");
+        assert!(read("XINFO GROUPS SIZE:stream").contains("last-delivered-id 11-0"));
+    }
+    assert_eq!(words(node, "PFCOUNT visitors"), ["3"]);
+    assert_eq!(words(node, "BITPOS bits 1"), ["9"]);
+}
+
+fn assert_search(node: &Node) {
+    let search = |query: &str| {
+        let request = json!({
+            "cmd": "SEARCH", "bucket": "books", "query": query, "sort": "-year", "fresh": true,
+        });
+        let reply = call(node, &request);
+        reply["hits"].as_array().unwrap().iter().map(|hit| hit["key"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(search("river year:>1990"), ["book2010", "book2000"]);
+    assert!(search("attic").is_empty(), "only the title is searched by default");
+}
+
+/// Checks what the recording wrote in both modes.
+fn assert_all_levels(node: &Node) {
+    assert_recorded_data(node);
+    assert_level_2_data(node);
+    assert_collections(node);
+    assert_search(node);
+}
+
+/// Checks the policies of the masterless cluster, and the data that depends on them.
+fn assert_buckets(node: &Node, recorded: &[Value]) {
+    let reply = call(node, &json!({"cmd": "BUCKETS"}));
+    let buckets = reply["buckets"].as_array().unwrap();
+    assert_eq!(buckets.len(), recorded.len(), "{reply}");
+    for expected in recorded {
+        let bucket = buckets.iter().find(|it| it["name"] == expected["name"]).unwrap();
+        for (field, value) in expected.as_object().unwrap() {
+            assert_eq!(&bucket[field], value, "{field} of {bucket}");
+        }
+    }
+    let get = |bucket: &str, key: &str| {
+        let request = json!({"cmd": "GET", "bucket": bucket, "key": key, "siblings": false});
+        call(node, &request)["value"].clone()
+    };
+    for bucket in ["local", "each", "tuned", "merged", "single", "convergent", "cache"] {
+        assert_eq!(get(bucket, "key"), bucket);
+    }
+    assert_eq!(get("merged", "max:score"), "9");
+    assert_eq!(get("convergent", "counter"), "6");
+    assert_eq!(get("convergent", "set"), r#"["n1","n3"]"#);
+    assert_eq!(get("convergent", "hash"), r#"{"name":"ada","sum":"9"}"#);
+}
+
+#[test]
+fn directories_of_two_sites_open_whole_with_their_search_indexes() {
+    let nodes = start_sites();
+    for (node, site) in nodes.iter().zip(SITES) {
+        assert_all_levels(node);
+        assert_first_results(node);
+        assert_buckets(node, &recorded_buckets());
+        let status = node.status();
+        assert_eq!(member(&status, &node.name)["site"], site);
+        assert_eq!(status["feature_level"], 3);
+        assert_eq!(log_format(node), 4);
+        assert!(!node.printed().contains("is rebuilt"), "{}", node.printed());
+    }
+    assert_verified(&nodes[0]);
+    succeed(&nodes[0], "cluster upgrade --yes");
+    for node in &nodes {
+        wait_for("level 6", || (node.status()["feature_level"] == 6).then_some(()));
+        assert_all_levels(node);
+        assert_first_results(node);
+    }
+}
+
+#[test]
+fn directories_of_a_killed_primary_and_its_secondaries_open_whole() {
+    let mut nodes = fixture_nodes(RELEASE, "primary-secondary", 3);
+    // The secondaries must recover the last write without the primary.
+    nodes[1..].iter_mut().for_each(Node::start);
+    nodes[1..].iter().for_each(Node::wait_ready);
+    assert_eq!(words(&nodes[1], "INCRBY last 0"), ["5"]);
+    nodes[0].start();
+    nodes[0].wait_ready();
+    for node in &nodes {
+        assert_all_levels(node);
+        assert_first_results(node);
+        assert_eq!(log_format(node), 4);
+    }
+    assert_verified(&nodes[0]);
+}
+
+#[test]
+fn a_backup_restores_whole() {
+    let node = restore_backup(RELEASE);
+    assert_all_levels(&node);
+    assert_buckets(&node, &recorded_buckets());
+}
+
+#[test]
+fn a_consumer_that_resumes_from_its_cursor_ends_equal_to_the_store() {
+    assert_feed_resumes(RELEASE, &start_sites()[0]);
+}

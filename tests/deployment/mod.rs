@@ -1,0 +1,4 @@
+//! Nodes on imperfect hosts.
+
+mod restricted_hosts;
+mod wrong_clocks;

@@ -1,0 +1,5 @@
+//! Newline-JSON and RESP on raw sockets.
+
+mod binary_safety;
+mod conformance;
+mod level_available;
