@@ -1,9 +1,15 @@
 //! Runs every scenario file in this directory, and random scenarios from fixed seeds, against the
 //! production code.
 //!
+//! The files here are tutorials. Those in `faults/` and `sites/` each test one mechanism, and those
+//! in `regressions/` once failed. At the small size, only a sample of these three folders runs.
+//!
 //! `PEERAGE_SEEDS=random` picks new seeds and prints them; `PEERAGE_SEEDS=17` or `5..90` runs
 //! those. A failing seed is printed when it fails and again at the end, with the command that
 //! reproduces it.
+
+#[path = "../tests/harness/rust/size.rs"]
+mod size;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,15 +20,25 @@ use peerage::sim::{self, Expectation, Options, Outcome, Scenario};
 use peerage_sim::OutcomeExt;
 use peerage_sim::rehearsal::{Keep, Rehearsal};
 
-/// The default seeds, which take less than a minute with or without optimisation.
-const SEEDS: std::ops::Range<u64> = if cfg!(debug_assertions) { 1..7 } else { 1..101 };
+use size::{sample, scaled};
 
 #[test]
-fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
-    let told = [files(&root), files(&root.join("sites"))].concat();
-    assert!(told.len() >= 12, "{told:?}");
-    for path in told {
+fn tutorials_pass_and_fail_with_a_wrong_expectation() {
+    check_expectations(files("."));
+}
+
+#[test]
+fn fault_tests_pass_and_fail_with_a_wrong_expectation() {
+    check_expectations(sample(files("faults"), "scenarios"));
+}
+
+#[test]
+fn scenarios_of_sites_pass_and_fail_with_a_wrong_expectation() {
+    check_expectations(sample(files("sites"), "scenarios"));
+}
+
+fn check_expectations(paths: Vec<PathBuf>) {
+    for path in paths {
         // Add false expectations too: a scenario that passed with those would prove nothing.
         let rehearsal = read(&path);
         assert!(!rehearsal.uses_redis(), "{} needs `peerage sim`", path.display());
@@ -43,9 +59,8 @@ fn every_scenario_passes_and_fails_with_a_wrong_expectation() {
 }
 
 #[test]
-fn every_regression_scenario_passes() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations/regressions");
-    for path in files(&root) {
+fn regression_scenarios_pass() {
+    for path in sample(files("regressions"), "scenarios") {
         let keep = if is_traced() { Keep::Everything } else { Keep::Nothing };
         let outcome = read(&path).run(keep).expect("the cluster accepts the scenario");
         assert_injected(&path, &outcome);
@@ -76,11 +91,13 @@ fn wrong_expectation(expectation: &Expectation) -> Option<Expectation> {
 }
 
 /// The scenario files of a folder, sorted by name.
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(folder: &str) -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations").join(folder);
     let entries = fs::read_dir(folder).expect("the folder can be read");
     let paths = entries.map(|entry| entry.expect("the folder can be read").path());
     let mut paths: Vec<PathBuf> =
         paths.filter(|path| path.extension().is_some_and(|end| end == "toml")).collect();
+    assert!(paths.len() >= 12, "{paths:?}");
     paths.sort();
     paths
 }
@@ -118,7 +135,7 @@ fn random_scenarios_violate_no_invariant() {
 
 #[test]
 fn calm_scenarios_refuse_nothing() {
-    for seed in seeds().take(4) {
+    for seed in seeds().take(scaled(1, 4)) {
         let outcome = run(Scenario::of("calm", Options::calm(seed)));
         print_trace(&outcome);
         assert!(outcome.violations.is_empty(), "{}", story(&outcome));
@@ -129,7 +146,7 @@ fn calm_scenarios_refuse_nothing() {
 
 #[test]
 fn a_seed_always_gives_the_same_trace() {
-    for seed in [3, 14] {
+    for seed in [3, 14].into_iter().take(scaled(1, 2)) {
         let (one, other) =
             (sim::run(Scenario::random(seed), false), sim::run(Scenario::random(seed), false));
         assert_same(&one, &other);
@@ -139,15 +156,17 @@ fn a_seed_always_gives_the_same_trace() {
 /// Separate processes have different memory addresses and hash seeds, which must not affect a run.
 #[test]
 fn a_seed_gives_the_same_trace_in_every_process() {
+    let count: u64 = scaled(1, 2);
     let process = || {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_peerage"));
-        command.args(["sim", "run", "--seeds", "2", "--from", "3", "--jobs", "1", "--hashes"]);
+        command.args(["sim", "run", "--from", "3", "--jobs", "1", "--hashes"]);
+        command.args(["--seeds", &count.to_string()]);
         command.stderr(std::process::Stdio::null()).stdout(std::process::Stdio::piped());
         command.spawn().expect("the binary starts")
     };
     let processes = [process(), process()];
-    let here =
-        [3, 4].map(|seed| format!("{seed} {:032x}\n", run(Scenario::random(seed)).trace.hash()));
+    let line = |seed| format!("{seed} {:032x}\n", run(Scenario::random(seed)).trace.hash());
+    let here: Vec<String> = (3..3 + count).map(line).collect();
     for process in processes {
         let output = process.wait_with_output().expect("the run ends");
         assert_eq!(String::from_utf8_lossy(&output.stdout), here.concat());
@@ -156,7 +175,7 @@ fn a_seed_gives_the_same_trace_in_every_process() {
 
 #[test]
 fn a_recorded_run_replays() {
-    for seed in [3, 14] {
+    for seed in [3, 14].into_iter().take(scaled(1, 2)) {
         let drawn = run(Scenario::random(seed));
         let again = run(drawn.to_scenario());
         assert_same(&drawn, &again);
@@ -201,16 +220,17 @@ fn story(outcome: &Outcome) -> String {
 }
 
 fn seeds() -> std::ops::Range<u64> {
+    let fixed = 1..if size::is_full() { 101 } else { scaled(3, 7) };
     match std::env::var("PEERAGE_SEEDS").as_deref() {
         Ok("random") => {
             let first = u64::from(std::process::id()) * 1_000_003;
-            first..first + (SEEDS.end - SEEDS.start)
+            first..first + (fixed.end - fixed.start)
         }
         Ok(text) => match text.split_once("..") {
             Some((first, end)) => number(first)..number(end),
             None => number(text)..number(text) + 1,
         },
-        Err(_) => SEEDS,
+        Err(_) => fixed,
     }
 }
 
@@ -229,6 +249,6 @@ fn an_application_that_ignores_siblings_fails_and_its_fixed_version_passes() {
     assert!(trial.outcome.violations.is_empty(), "{trial}");
     let verdict = trial.verdict.expect_err("the application finds it itself");
     assert!(verdict.contains("these are gone"), "{verdict}");
-    let careful = lost_update::failure(true, 1..if cfg!(debug_assertions) { 9 } else { 101 });
+    let careful = lost_update::failure(true, 1..if size::is_full() { 101 } else { scaled(3, 9) });
     assert!(careful.is_none(), "{}", careful.expect("there is one"));
 }

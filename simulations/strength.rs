@@ -64,7 +64,7 @@ fn random_seeds_find_a_common_bug_soon() {
 /// Each bug that a scenario names, with the path and the text of that scenario.
 fn named_bugs() -> Vec<(String, PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("simulations");
-    let folders = [root.join("regressions"), root.join("sites"), root];
+    let folders = [root.join("faults"), root.join("regressions"), root.join("sites"), root];
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("it can be read"));
     let paths = files.map(|file| file.expect("it can be read").path());
     let mut named = Vec::new();

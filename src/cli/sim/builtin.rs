@@ -1,6 +1,7 @@
 //! The scenarios of `simulations/`, built into the binary, and `sim list`.
 
 use std::io;
+use std::path::Path;
 
 use clap::Args;
 use peerage_sim::Scenario;
@@ -9,69 +10,73 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
 
 macro_rules! scenarios {
-    ($($name:literal,)*) => {
-        &[$(($name, include_str!(concat!("../../../simulations/", $name, ".toml")))),*]
+    ($folder:literal: $($name:literal,)*) => {
+        &[$(($name, include_str!(concat!("../../../", $folder, "/", $name, ".toml")))),*]
     };
 }
 
-/// The name and the text of each scenario, in order of name.
-const SCENARIOS: &[(&str, &str)] = scenarios![
+/// The name and the text of each scenario that shows one idea to a new user.
+const TUTORIALS: &[(&str, &str)] = scenarios!["simulations":
+    "bridge_partition",
+    "concurrent_writes",
+    "contended_lock",
+    "disk_full",
+    "minority_write_then_heal",
+    "one_way_link",
+    "power_loss_of_all",
+    "primary_fails_over",
+    "quorum_refused_then_heal",
+    "ring_grows_and_shrinks",
+    "sessions_across_nodes",
+    "sloppy_quorum_and_hints",
+    "slow_disk",
+    "split_cart",
+];
+
+/// The name and the text of each scenario that tests one mechanism under faults.
+const FAULT_TESTS: &[(&str, &str)] = scenarios!["simulations/faults":
     "back_after_a_year",
     "batch_across_replica_sets",
     "batch_through_a_crash",
     "bit_rot_in_a_sealed_segment",
     "blocked_consumers",
-    "bridge_partition",
     "change_feed",
     "clock_ten_minutes_ahead",
     "clock_two_hours_ahead",
     "cloned_node",
-    "concurrent_writes",
-    "contended_lock",
     "context_chains",
     "convergent_removals",
     "convergent_retries",
     "counter_with_expiry",
-    "disk_full",
     "eviction",
     "expire_through_a_stale_leader",
     "expiry_under_clock_skew",
     "flapping_node",
     "health_during_a_conversion",
-    "minority_write_then_heal",
     "misbehaving_clients",
     "older_backup",
-    "one_way_link",
     "overload",
     "overwritten_value_stays_gone",
     "pages_come_and_go",
     "pipelines_in_order",
     "pipelines_over_shards",
-    "power_loss_of_all",
-    "primary_fails_over",
     "primary_partitioned",
     "primary_with_a_wrong_clock",
-    "quorum_refused_then_heal",
     "races_on_shared_keys",
     "races_under_clock_skew",
     "retries_through_every_node",
     "ring_copies_from_a_majority",
     "ring_fences_a_stale_coordinator",
     "ring_forces_out_a_lost_majority",
-    "ring_grows_and_shrinks",
     "ring_replaces_a_lost_disk",
     "ring_waits_for_the_copy",
     "search_while_nodes_fail",
-    "sessions_across_nodes",
     "sessions_through_random_nodes",
     "sick_leader_yields",
     "sick_primary_yields",
     "silent_divergence",
     "single_partition_conversion",
     "single_partition_databases",
-    "sloppy_quorum_and_hints",
-    "slow_disk",
-    "split_cart",
     "stale_context_after_delete",
     "subscriber_moves",
     "tracked_keys",
@@ -95,10 +100,15 @@ const RENAMED: &[(&str, &str)] = &[
     ("write_while_the_old_value_goes", "write_during_a_purge"),
 ];
 
-/// The text of the built-in scenario with this name, or that once had it.
+/// The text of the built-in scenario with this name, or that once had it. Releases kept all of
+/// them at `simulations/NAME.toml`, so that path is a name too.
 pub(super) fn text(name: &str) -> Option<&'static str> {
+    let path = Path::new(name);
+    let is_released_path = path.parent().is_some_and(|folder| folder.ends_with("simulations"));
+    let name =
+        if is_released_path { path.file_name()?.to_str()?.strip_suffix(".toml")? } else { name };
     let name = RENAMED.iter().find(|(old, _)| *old == name).map_or(name, |(_, new)| new);
-    SCENARIOS.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
+    TUTORIALS.iter().chain(FAULT_TESTS).find(|(known, _)| *known == name).map(|(_, text)| *text)
 }
 
 /// Arguments of `sim list`.
@@ -116,10 +126,14 @@ pub(super) struct List {
 impl List {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let format = self.output.unwrap_or_else(Format::default_for_stdout);
-        let mut printer = Printer::new(format, &["name", "title"], io::stdout().lock());
-        for (name, text) in SCENARIOS {
+        let mut printer = Printer::new(format, &["name", "title", "kind"], io::stdout().lock());
+        let tutorials = TUTORIALS.iter().map(|scenario| (scenario, "tutorial"));
+        let fault_tests = FAULT_TESTS.iter().map(|scenario| (scenario, "fault test"));
+        let mut rows: Vec<_> = tutorials.chain(fault_tests).collect();
+        rows.sort_unstable();
+        for (&(name, text), kind) in rows {
             let scenario = Scenario::from_toml(text).expect("a built-in scenario is valid");
-            let cells = [Cell::Text(String::from(*name)), Cell::Text(scenario.name)];
+            let cells = [name.to_owned(), scenario.name, kind.to_owned()].map(Cell::Text);
             printer.row(&cells).map_err(Failure::output)?;
         }
         printer.end().map_err(Failure::output)?;
@@ -142,12 +156,19 @@ mod tests {
         assert_eq!(names.lines().count(), 44 + 55 + 56 + 64);
         for name in names.lines() {
             assert!(crate::cli::sim::source::load(Some(name.as_ref()), &[]).is_ok(), "{name}");
+            assert_eq!(text(&format!("./simulations/{name}.toml")), text(name));
+            assert_eq!(text(&format!("mine/{name}.toml")), None);
         }
     }
 
     #[test]
     fn every_scenario_file_is_built_in_and_valid() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/simulations");
+        assert_built_in("simulations", TUTORIALS);
+        assert_built_in("simulations/faults", FAULT_TESTS);
+    }
+
+    fn assert_built_in(folder: &str, scenarios: &[(&str, &str)]) {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let files = std::fs::read_dir(folder).unwrap();
         let mut names: Vec<String> = files
             .filter_map(|file| {
@@ -155,8 +176,8 @@ mod tests {
             })
             .collect();
         names.sort();
-        assert_eq!(names, SCENARIOS.iter().map(|(name, _)| *name).collect::<Vec<_>>());
-        for (name, text) in SCENARIOS {
+        assert_eq!(names, scenarios.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        for (name, text) in scenarios {
             assert!(Scenario::from_toml(text).is_ok(), "{name}");
         }
     }

@@ -28,6 +28,16 @@ pub(crate) fn rounds(small: usize, medium: usize, full: usize) -> usize {
     if is_full() { full } else { scaled(small, medium) }
 }
 
+/// Every tenth case at the small size, and otherwise all of them.
+pub(crate) fn sample<T>(cases: Vec<T>, what: &str) -> Vec<T> {
+    let total = cases.len();
+    let kept: Vec<T> = cases.into_iter().step_by(scaled(10, 1)).collect();
+    if kept.len() < total {
+        skip(&format!("{} of {total} {what} need PEERAGE_MEDIUM=1", total - kept.len()));
+    }
+    kept
+}
+
 /// Says what the current test leaves out. `eprintln!` would be hidden for a test that passes.
 pub(crate) fn skip(why: &str) {
     let line = format!("SKIPPED {}: {why}\n", std::thread::current().name().unwrap_or("a test"));

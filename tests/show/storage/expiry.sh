@@ -38,7 +38,7 @@ are_purged() {
 }
 within "$(time_limit 62)" are_purged
 echo "  purged from every replica after $waited s"
-"$PEERAGE" sim run "$root/simulations/expiry_under_clock_skew.toml" \
+"$PEERAGE" sim run "$root/simulations/faults/expiry_under_clock_skew.toml" \
     --seeds "${SEEDS:-$(size 5 1000)}" >"$work/seeds" 2>&1 ||
     { tail -30 "$work/seeds"; fail "seeds"; }
 grep -m1 seeds "$work/seeds" || true
