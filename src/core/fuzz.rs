@@ -33,11 +33,21 @@ pub(crate) fn is_full() -> bool {
     std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")
 }
 
-/// A generator seeded by `PEERAGE_TEST_SEED`, and the number of rounds: `long` if `PEERAGE_FULL=1`.
-pub(crate) fn start(brief: usize, long: usize) -> (Xoshiro256PlusPlus, usize) {
+/// `small` by default, and `larger` with `PEERAGE_MEDIUM=1` or `PEERAGE_FULL=1`.
+pub(crate) fn scaled<T>(small: T, larger: T) -> T {
+    let is_medium = std::env::var_os("PEERAGE_MEDIUM").is_some_and(|value| value == "1");
+    if is_medium || is_full() { larger } else { small }
+}
+
+/// A generator seeded by `PEERAGE_TEST_SEED`, and the number of rounds for the present size. The
+/// small size has a quarter of `medium`.
+pub(crate) fn start(medium: usize, full: usize) -> (Xoshiro256PlusPlus, usize) {
     let seed = std::env::var("PEERAGE_TEST_SEED").ok().and_then(|it| it.parse().ok()).unwrap_or(1);
     eprintln!("seed {seed}; set PEERAGE_TEST_SEED for another");
-    (Xoshiro256PlusPlus::seed_from_u64(seed), if is_full() { long } else { brief })
+    (
+        Xoshiro256PlusPlus::seed_from_u64(seed),
+        if is_full() { full } else { scaled(medium.div_ceil(4), medium) },
+    )
 }
 
 /// One of the samples with up to four changes.

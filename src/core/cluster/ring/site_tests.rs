@@ -14,6 +14,7 @@ use crate::cluster::layout::sites::LOOKUPS;
 use crate::cluster::{
     ClusterId, Layout, LayoutRingExt, LayoutSitesExt, Role, RoleExt, SiteId, qualified_zone,
 };
+use crate::fuzz::scaled;
 use crate::hash::PartitionId;
 use crate::limits::{REPLICA_SET_MAX, VOTERS_MAX};
 
@@ -59,7 +60,7 @@ fn decoded(layout: &Layout) -> Result<Layout, postcard::Error> {
 
 #[test]
 fn each_site_is_placed_like_a_cluster_of_its_own() {
-    for seed in 0..40 {
+    for seed in 0..scaled(4, 40) {
         let (_, layout) = random_cluster(seed);
         for site in layout.sites() {
             let mut roles = layout.roles.clone();
@@ -100,7 +101,7 @@ fn sites_that_do_not_fit_the_layout_are_not_decoded() {
 
 #[test]
 fn the_voters_survive_the_loss_of_one_of_three_or_more_sites() {
-    for seed in 0..200 {
+    for seed in 0..scaled(20, 200) {
         let (_, layout) = random_cluster(seed);
         let (voters, sites) = (layout.voters.len(), layout.sites().count());
         for site in layout.sites() {
@@ -113,7 +114,7 @@ fn the_voters_survive_the_loss_of_one_of_three_or_more_sites() {
 
 #[test]
 fn a_change_in_one_site_moves_nothing_in_another() {
-    for seed in 0..20 {
+    for seed in 0..scaled(4, 20) {
         let (mut random, mut layout) = random_cluster(seed);
         for number in 10..20 {
             let name = *SITES.choose(&mut random).unwrap();
@@ -155,7 +156,7 @@ fn a_change_in_one_site_moves_nothing_in_another() {
 /// Decoding checks every invariant of a layout, so a round trip proves that they hold.
 #[test]
 fn every_sequence_of_steps_leaves_a_valid_layout_with_sites() {
-    for seed in 0..60 {
+    for seed in 0..scaled(6, 60) {
         let (mut random, mut layout) = random_cluster(seed);
         for number in 10..60 {
             let members: Vec<NodeId> = layout.roles.keys().copied().collect();

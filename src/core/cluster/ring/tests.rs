@@ -10,6 +10,7 @@ use super::JoinOptions;
 use super::state::{Change, Departure, OtherTable, Stage};
 use crate::causality::NodeId;
 use crate::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, LayoutRingExt, Role, node_id};
+use crate::fuzz::scaled;
 
 pub(super) fn node(random: &mut Xoshiro256PlusPlus, number: usize, zones: usize) -> (NodeId, Role) {
     let public_key = random.random();
@@ -84,7 +85,7 @@ fn a_replacement_moves_only_the_partitions_of_the_dead_member() {
 /// Decoding checks every invariant of a layout, so a round trip proves that they hold.
 #[test]
 fn every_sequence_of_steps_leaves_a_valid_layout() {
-    for seed in 0..60 {
+    for seed in 0..scaled(6, 60) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut layout = cluster(&mut random, 3, 8);
         for number in 3..60 {

@@ -5,6 +5,7 @@ use rand::seq::SliceRandom;
 
 use super::world::{ALIAS, World, addr, settings};
 use crate::cluster::Phase;
+use crate::fuzz::scaled;
 
 /// Every permutation of `0..n`.
 fn orders(n: usize) -> Vec<Vec<usize>> {
@@ -275,7 +276,7 @@ fn check_bootstrap_under_faults(seed: u64) {
 
 #[test]
 fn one_cluster_forms_despite_crashes_and_network_partitions() {
-    for seed in 0..500 {
+    for seed in 0..scaled(50, 500) {
         let result = std::panic::catch_unwind(|| check_bootstrap_under_faults(seed));
         assert!(result.is_ok(), "seed {seed}");
     }
@@ -283,7 +284,7 @@ fn one_cluster_forms_despite_crashes_and_network_partitions() {
 
 #[test]
 fn nodes_with_a_peer_list_bootstrap_as_soon_as_the_last_one_is_there() {
-    for seed in 0..20 {
+    for seed in 0..scaled(4, 20) {
         let mut world = World::new(seed, &[&[1, 2], &[0, 2], &[0, 1]]);
         for node in 0..3 {
             let options = &mut world.nodes[node].options;

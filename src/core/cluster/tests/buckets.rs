@@ -4,6 +4,7 @@
 use super::world::{World, settings};
 use crate::api::{BucketChange, Level};
 use crate::cluster::journal::CHAIN_LINKS_MAX;
+use crate::fuzz::scaled;
 use crate::hash::BucketId;
 
 fn running_cluster(seed: u64, count: usize) -> World {
@@ -24,7 +25,7 @@ fn level_of(world: &World, node: usize, name: &str) -> Option<Level> {
 
 #[test]
 fn members_that_change_buckets_at_once_lose_none_of_their_changes() {
-    for seed in 0..20 {
+    for seed in 0..scaled(4, 20) {
         let mut world = running_cluster(seed, 5);
         for node in 0..5 {
             world.change(node, create(&format!("b{node}")), 20_000);

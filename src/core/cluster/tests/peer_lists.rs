@@ -4,6 +4,7 @@ use rand::RngExt;
 
 use super::world::{World, addr};
 use crate::api::Mode;
+use crate::fuzz::scaled;
 
 /// Nodes that share one peer list; none of them is started.
 pub(super) fn listed(seed: u64, count: usize) -> World {
@@ -84,7 +85,7 @@ fn a_founder_whose_bootstrap_was_overtaken_joins_the_winner() {
 
 #[test]
 fn shifting_majorities_and_crashes_form_one_cluster() {
-    for seed in 0..60 {
+    for seed in 0..scaled(6, 60) {
         let count = 3 + usize::try_from(seed % 3).unwrap();
         let mut world = listed(seed, count);
         world.delay_us_max = world.rng.random_range(500..400_000);

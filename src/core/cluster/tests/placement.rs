@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::causality::NodeId;
 use crate::cluster::{Owners, Role, place};
+use crate::fuzz::scaled;
 
 type Roles = BTreeMap<NodeId, Role>;
 type Table = Vec<Owners>;
@@ -169,7 +170,7 @@ fn check_invariants(table: &Table, roles: &Roles, partitions: u16, replicas: u8)
 
 #[test]
 fn every_history_of_roles_keeps_the_invariants() {
-    for seed in 0..150 {
+    for seed in 0..scaled(15, 150) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let partitions = 1_u16 << rng.random_range(0..7);
         let replicas = rng.random_range(1..=7);

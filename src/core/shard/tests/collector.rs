@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::harness::world::{Faults, World, node_id};
 use crate::api::Consistency;
+use crate::fuzz::scaled;
 use crate::shard::calls::{
     CallState, Collector, Context, Patience, Remedy, Responder, Stragglers, order,
 };
@@ -58,7 +59,7 @@ fn compare(collector: &Collector<u32>, model: &[History], view: &ShardView) {
 #[test]
 fn only_the_first_response_of_the_called_node_counts() {
     let (world, mut view) = (World::new(1, NODES, 1, 3, 4, FAULTS), ShardView::default());
-    for seed in 0..200 {
+    for seed in 0..scaled(20, 200) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut collector = Collector::new((0..NODES).map(node_id).collect(), Mono(1));
         let mut model: Vec<History> = Vec::new();

@@ -12,6 +12,7 @@ use crate::api::{
     WriteContext,
 };
 use crate::cluster::{RollbackStatus, View};
+use crate::fuzz::scaled;
 use crate::hash::{BucketId, CURSOR_MARKS, Key, Token};
 use crate::limits::{EXPIRED_KEPT_MS, PAGE_BYTES_MAX, REPLICA_TIMEOUT_MS};
 use crate::shard::protocol::Input;
@@ -462,7 +463,7 @@ fn explain_says_what_each_replica_holds_and_who_is_silent() {
 
 #[test]
 fn random_scans_among_writes_and_crashes_are_answered_in_time() {
-    for seed in 0..48 {
+    for seed in 0..scaled(4, 48) {
         let faults = Faults {
             lost: [0, 15][usize::try_from(seed % 2).unwrap()],
             doubled: [0, 30][usize::try_from(seed / 2 % 2).unwrap()],

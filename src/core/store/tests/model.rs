@@ -11,6 +11,7 @@ use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
 use crate::causality::Dot;
 use crate::config::Durability;
+use crate::fuzz::scaled;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::{Lookup, Record, Seq, Table as _};
 
@@ -344,9 +345,9 @@ fn a_short_batch_does_not_keep_the_capacity_of_a_long_one() {
 
 #[test]
 fn a_store_behaves_like_a_map_through_crashes_and_compactions() {
-    let (compactions, cold_reads) = run(0..40, Durability::Always);
-    assert!(compactions > 200, "{compactions} compactions");
-    assert!(cold_reads > 200, "{cold_reads} cold reads");
+    let (compactions, cold_reads) = run(0..scaled(8, 40), Durability::Always);
+    assert!(compactions > scaled(20, 200), "{compactions} compactions");
+    assert!(cold_reads > scaled(20, 200), "{cold_reads} cold reads");
 }
 
 #[test]

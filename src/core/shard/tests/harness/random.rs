@@ -9,6 +9,7 @@ use rand::RngExt;
 use super::world::{Faults, World, delete, get, put};
 use crate::api::{Op, Reply, Request, WriteContext};
 use crate::causality::{CausalContext, Dot};
+use crate::fuzz::scaled;
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::Ticket;
 use crate::shard::tests::LEVELS;
@@ -184,7 +185,7 @@ fn random_fault(world: &mut World) {
 fn random_histories_keep_all_invariants() {
     let mut sent = std::collections::BTreeMap::<&str, u64>::new();
     let mut damages = 0;
-    for seed in 0..300 {
+    for seed in 0..scaled(30, 300) {
         let result = std::panic::catch_unwind(|| history(seed));
         match result {
             Ok(world) => {
@@ -199,7 +200,7 @@ fn random_histories_keep_all_invariants() {
             }
         }
     }
-    assert!(damages > 50, "only {damages} records were damaged");
+    assert!(damages > scaled(0, 50), "only {damages} records were damaged");
     for kind in ["forward", "replicate", "read"] {
         let count: u64 = sent.iter().filter(|it| it.0.ends_with(kind)).map(|it| it.1).sum();
         assert!(count > 500, "{kind} is hardly used: {sent:?}");

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use crate::api::{Attempt, BatchKind, Consistency, Fault, Item, Op, Reply, Request, WriteContext};
+use crate::fuzz::scaled;
 use crate::hash::Key;
 use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
 use crate::shard::protocol::{CallId, HoldWork, Input, Message, ShardId, Ticket};
@@ -219,7 +220,7 @@ fn a_reader_that_saw_one_new_value_of_a_batch_never_sees_an_older_one() {
 
 #[test]
 fn batches_over_the_same_keys_finish_in_turn_through_any_shard() {
-    for seed in 0..30 {
+    for seed in 0..scaled(4, 30) {
         let mut world = World::new(seed, 1, 3, 1, 8, slow(60));
         let keys = keys(12);
         for version in 0..6 {
@@ -399,7 +400,7 @@ fn batches_beyond_the_bound_of_a_shard_are_refused_and_one_always_fits() {
 
 #[test]
 fn random_batches_and_single_writes_keep_all_invariants() {
-    for seed in 0..96 {
+    for seed in 0..scaled(9, 96) {
         let faults = Faults {
             lost: [0, 10][usize::try_from(seed % 2).unwrap()],
             doubled: [0, 20][usize::try_from(seed / 2 % 2).unwrap()],
