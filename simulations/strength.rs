@@ -3,6 +3,9 @@
 //! They need the `planted-bugs` feature. `peerage sim strength` measures how soon random seeds
 //! detect each bug.
 
+#[path = "../tests/harness/rust/size.rs"]
+mod size;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +25,7 @@ const SEEDS: u64 = 30;
 #[test]
 fn every_bug_fails_the_scenarios_that_name_it() {
     let mut missed = Vec::new();
-    for (bug, path, text) in named_bugs() {
+    for (bug, path, text) in size::sample(named_bugs(), "cases of planted bugs") {
         let text = format!("planted = \"{bug}\"\n{text}");
         let rehearsal = Rehearsal::from_toml(&text).expect("it is a scenario, and the bug exists");
         let fails = |ahead| {
@@ -75,5 +78,6 @@ fn named_bugs() -> Vec<(String, PathBuf, String)> {
             named.extend(bugs.map(|bug| (bug.to_owned(), path.clone(), text.clone())));
         }
     }
+    named.sort();
     named
 }

@@ -130,7 +130,7 @@ row_bullmq() {
 
 for row in "$@"; do declare -F "row_$row" >/dev/null || fail "no row $row"; done
 if [[ " $* " = *" bullmq "* ]]; then
-    node_packages "$root/tests/show/queues/package.json" "$clients/queues"
+    node_packages "$root/tests/queues/package.json" "$clients/queues"
     start_redis --appendonly yes --appendfsync always
 fi
 

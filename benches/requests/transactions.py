@@ -8,7 +8,7 @@
     bullmq     jobs per second with default settings, and in standalone mode
 
 The default is every row. The last needs `node`, and in NODE_PATH the packages of
-tests/show/queues/package.json.
+tests/queues/package.json.
 """
 
 import argparse

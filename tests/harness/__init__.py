@@ -1,4 +1,4 @@
-"""Real nodes for the Python tests and benchmarks. Shell scripts use lib.sh in this folder.
+"""Real nodes for the Python tests and benchmarks. Shell scripts use lib.sh, and Rust uses rust/.
 
 Put `tests/` on the module path to import it. $PEERAGE names the binary.
 """

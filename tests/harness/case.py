@@ -1,4 +1,4 @@
-"""The base class of the tests in tests/deploy, and their common settings."""
+"""The base class of the Python tests, and their common settings."""
 
 import socket
 import subprocess

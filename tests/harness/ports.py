@@ -5,7 +5,7 @@ import os
 import socket
 import sys
 
-#: Above the ports of tests/harness/rust, and below those that Linux gives to outgoing connections.
+#: Above the ports of the Rust tests, and below those that Linux gives to outgoing connections.
 PORTS = range(30_000, 32_768)
 
 

@@ -1,7 +1,7 @@
 //! Protocol tests over raw sockets against the real binary: every table row and error text of
 //! docs/protocols.md, and malformed input.
 //!
-//! The transcripts are in `tests/protocols/transcripts`. This file runs them, and holds the cases that are
+//! The transcripts are in `transcripts/`. This file runs them, and holds the cases that are
 //! too long or too unusual for a transcript.
 
 use std::collections::BTreeMap;

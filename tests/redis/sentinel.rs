@@ -1,4 +1,4 @@
-//! Every node as a Sentinel. `tests/show/sentinel.sh` has the client libraries.
+//! Every node as a Sentinel. `tests/clients/sentinel.sh` has the client libraries.
 
 use super::{replies, text};
 use crate::harness::disk::SmallDisk;

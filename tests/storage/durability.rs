@@ -127,7 +127,7 @@ fn kill_loop(size: usize, shards: usize, kills: usize) {
 #[test]
 fn a_power_loss_keeps_every_acknowledged_write() {
     if !harness::is_full() {
-        return harness::skip("cutting the power of a real disk needs PEERAGE_FULL=1 and root");
+        return harness::skip("`.ci/run power_loss` cuts the power of a real disk, as root");
     }
     for (size, shards) in [(1, 1), (1, 2), (3, 2)] {
         power_loss_loop(size, shards, 10);

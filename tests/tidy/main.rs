@@ -5,10 +5,13 @@
 //! Rust compiler's repository.
 
 mod cycles;
+mod inventory;
 mod links;
 mod rules;
 mod scan;
 mod shard_layers;
+#[path = "../harness/rust/size.rs"]
+mod size;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
