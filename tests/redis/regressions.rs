@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{cluster, replies, text};
+use super::{cluster, replies};
 use crate::harness::resp::encode;
 use crate::harness::{Node, Resp, Value, cli, printed, wait_for};
 

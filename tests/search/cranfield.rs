@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::cluster::{check_five_nodes, top_tens};
 use super::meaning::model_dir;
 use super::{enable, eventually, keys, load, lone_node, wait_indexed};
-use crate::harness::{self};
+use crate::harness::{is_full, skip};
 
 struct Collection {
     /// Each abstract under its number. An abstract begins with its title.
@@ -31,7 +31,7 @@ impl Collection {
         let (Ok(all), Ok(queries), Ok(judgements)) =
             (read("cran.all"), read("cran.qry"), read("cranqrel"))
         else {
-            harness::skip(&format!("the collection is not in {}", folder.display()));
+            skip(&format!("the collection is not in {}", folder.display()));
             return None;
         };
         let texts = |file: &str| -> Vec<String> {
@@ -86,7 +86,7 @@ fn bm25_ranks_cranfield_well() {
 #[test]
 fn hybrid_search_beats_text_on_cranfield() {
     if !is_full() {
-        return harness::skip("it needs PEERAGE_FULL=1");
+        return skip("it needs PEERAGE_FULL=1");
     }
     let Some((collection, model)) = Collection::read().zip(model_dir()) else { return };
     let node = lone_node(&["--model-dir", model.to_str().unwrap()]);
