@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::causality::Entry;
+use crate::causality::{Entry, lasts_until_ms};
 
 /// The latest expiry time, in milliseconds since the Unix epoch: the most that Redis clients can
 /// express.
@@ -55,11 +55,9 @@ pub const ENDS: OnlyIf = OnlyIf { ends: Some(true), later: None };
 impl OnlyIf {
     /// Whether the expiry may change from `old_ms` to `new_ms`; 0 means never.
     pub fn allows(self, old_ms: u64, new_ms: u64) -> bool {
-        let at = |ms: u64| if ms == 0 { u64::MAX } else { ms };
+        let (old, new) = (lasts_until_ms(old_ms), lasts_until_ms(new_ms));
         self.ends.is_none_or(|ends| ends == (old_ms != 0))
-            && self.later.is_none_or(|later| {
-                if later { at(new_ms) > at(old_ms) } else { at(new_ms) < at(old_ms) }
-            })
+            && self.later.is_none_or(|later| if later { new > old } else { new < old })
     }
 }
 

@@ -26,6 +26,7 @@ mod reply;
 mod request;
 pub(crate) mod scored;
 pub mod search;
+pub(crate) mod shown;
 pub(crate) mod size;
 mod snapshot;
 pub mod transaction;

@@ -7,7 +7,7 @@
 //!
 //! Versions are compared by causality, with dotted version vectors, because last-writer-wins loses
 //! acknowledged writes when clients write concurrently or a clock is wrong. A hybrid timestamp only
-//! picks the sibling that plain reads return, the *winner*.
+//! picks the sibling that plain reads return, the *winner* (`visibility.rs`).
 //!
 //! A partition's clock shows which writes its replica lacks, and a short dot log maps those writes
 //! to keys. So anti-entropy needs no Merkle trees, and costs in proportion to what was missed. Keys
@@ -29,6 +29,7 @@ mod retirement;
 mod retry;
 mod rounds;
 mod session;
+mod visibility;
 
 pub(crate) use backdating::{backdated, written_ms};
 pub use clock::PartitionClock;
@@ -42,3 +43,4 @@ pub(crate) use overwrite::Overwrite;
 pub(crate) use parts::{CUT_TAG, EXPIRY_TAG, RESET_TAG, TALLY_TAG};
 pub(crate) use rounds::RoundId;
 pub use session::{Ring, SessionPart, SessionToken};
+pub(crate) use visibility::{has_expired, lasts_until_ms, later_expiry_ms};

@@ -8,7 +8,7 @@
 //! Merging is a join: it is commutative, associative and idempotent. A removal that would break
 //! these laws is a separate write with its own dot (`copies.rs`).
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -71,16 +71,6 @@ impl Entry {
         Self { dot, hlc, expiry_ms: 0, rid: 0, tag: 0, path: Bytes::new(), payload }
     }
 
-    /// Whether the entry has expired at `unix_ms`. The expiry time itself counts as expired.
-    pub fn is_expired(&self, unix_ms: u64) -> bool {
-        self.expiry_ms != 0 && self.expiry_ms <= unix_ms
-    }
-
-    #[doc(hidden)]
-    pub fn is_over(&self, unix_ms: u64) -> bool {
-        self.is_expired(unix_ms)
-    }
-
     /// Whether this entry is a member, a field or a share of a convergent value.
     pub(crate) fn is_part(&self) -> bool {
         self.tag >= PART_TAG_MIN
@@ -98,11 +88,6 @@ impl Entry {
 
     pub(crate) fn part_bytes(path: &[u8], payload: &[u8]) -> usize {
         PART_BYTES + path.len() + payload.len()
-    }
-
-    /// The order of siblings, in which the last one wins.
-    pub(crate) fn rank(&self) -> (Hlc, Dot) {
-        (self.hlc, self.dot)
     }
 
     /// The fingerprint that distinguishes this value from an equal one: that of its request id, or
@@ -175,47 +160,9 @@ impl Object {
         (is_plain && self.ctx.is_empty()).then_some(entry.dot)
     }
 
-    /// The sibling that plain reads show: highest timestamp, then highest dot.
-    pub fn winner(&self) -> Option<&Entry> {
-        self.entries.iter().max_by_key(|entry| entry.rank())
-    }
-
-    /// The sibling that plain reads show at `unix_ms`: the winner among those not yet expired.
-    pub(crate) fn live_winner(&self, unix_ms: u64) -> Option<&Entry> {
-        self.live(unix_ms).max_by_key(|entry| entry.rank())
-    }
-
-    /// The siblings that have neither expired at `unix_ms` nor been overwritten.
-    pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
-        let is_present = self.has_parts().then(|| self.is_present(unix_ms));
-        self.values().filter(move |it| is_present.unwrap_or_else(|| self.is_live(it, unix_ms)))
-    }
-
     /// Whether the entries are parts of one convergent value, instead of conflicting siblings.
     pub(crate) fn has_parts(&self) -> bool {
         self.entries.iter().any(Entry::is_part)
-    }
-
-    /// The siblings that a reader sees: the winner, then the losers in the same order. Of several
-    /// copies of one value, only the newest is included.
-    pub fn visible(&self) -> Vec<&Entry> {
-        let mut shown: Vec<&Entry> =
-            self.values().filter(|entry| !self.is_overwritten(entry)).collect();
-        shown.sort_unstable_by_key(|entry| Reverse(entry.rank()));
-        let mut index = 0;
-        while let Some((entry, later)) = shown.get(index).zip(shown.get(..index)) {
-            if later.iter().any(|other| other.is_copy_of(entry)) {
-                shown.remove(index);
-            } else {
-                index += 1;
-            }
-        }
-        shown
-    }
-
-    #[doc(hidden)]
-    pub fn shown(&self) -> Vec<&Entry> {
-        self.visible()
     }
 
     /// Whether any sibling has an expiry.
@@ -226,18 +173,6 @@ impl Object {
     #[doc(hidden)]
     pub fn ends(&self) -> bool {
         self.has_expiry()
-    }
-
-    /// Removes the siblings that have expired at `unix_ms`, and those that they had overwritten.
-    /// For display only: other replicas still hold them.
-    pub fn hide_expired(&mut self, unix_ms: u64) {
-        if self.has_parts() {
-            let is_present = self.is_present(unix_ms);
-            return self.entries.retain(|_| is_present);
-        }
-        let expired: Vec<Entry> =
-            self.entries.extract_if(.., |it| it.is_expired(unix_ms)).collect();
-        self.entries.retain(|entry| !expired.iter().any(|other| other.outlasts(entry)));
     }
 
     /// The dots of the siblings, in order.

@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 
-use super::{ActorExt, Entry, EntryExt, Object};
+use super::{ActorExt, Entry};
 use crate::planted::{ExtraBug, planted};
 
 /// The losers that expire with a value.
@@ -76,37 +76,10 @@ impl Entry {
     }
 }
 
-impl Object {
-    /// Whether an overwrite hides a sibling at all times.
-    pub(crate) fn is_overwritten(&self, entry: &Entry) -> bool {
-        entry.dot.actor.is_log() && self.entries.iter().any(|other| other.overwrites(entry))
-    }
-
-    /// Whether a sibling has neither expired at `unix_ms` nor been overwritten.
-    pub(crate) fn is_live(&self, entry: &Entry, unix_ms: u64) -> bool {
-        !(1..=unix_ms).contains(&self.expiry_ms_of(entry)) && !self.is_overwritten(entry)
-    }
-
-    /// When a sibling expires, by itself or with an overwrite; 0 means never.
-    pub(crate) fn expiry_ms_of(&self, entry: &Entry) -> u64 {
-        if self.entries.len() < 2 || entry.is_part() {
-            return entry.expiry_ms;
-        }
-        let deciding = self.entries.iter().filter(|it| it.outlasts(entry)).chain([entry]);
-        deciding.map(|it| it.expiry_ms).filter(|&at_ms| at_ms != 0).min().unwrap_or(0)
-    }
-
-    /// The visible siblings for a reply, each with the time at which it is gone.
-    pub(crate) fn siblings(&self) -> Vec<Entry> {
-        let shown = |it: &Entry| Entry { expiry_ms: self.expiry_ms_of(it), ..it.clone() };
-        self.visible().into_iter().map(shown).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Actor, Dot, NodeTag};
+    use crate::causality::{Actor, Dot, NodeTag, Object};
     use crate::time::Hlc;
 
     /// A value with a higher rank for a higher node.

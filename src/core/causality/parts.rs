@@ -20,7 +20,7 @@
 use bytes::Bytes;
 
 use super::renewal::encode_dot;
-use super::{Dot, Entry, EntryExt, Object, PART_TAG_MIN};
+use super::{Dot, Entry, EntryExt, Object, PART_TAG_MIN, lasts_until_ms};
 
 pub(crate) const EXPIRY_TAG: u8 = PART_TAG_MIN + 4;
 pub(crate) const RESET_TAG: u8 = PART_TAG_MIN + 5;
@@ -77,11 +77,6 @@ impl Object {
         decisive.or_else(|| latest(self.values())).map_or(0, |entry| entry.expiry_ms)
     }
 
-    /// Whether a convergent value exists at this time.
-    pub(crate) fn is_present(&self, unix_ms: u64) -> bool {
-        self.has_value() && !(1..=unix_ms).contains(&self.joint_expiry_ms())
-    }
-
     /// The times at which this object's values expire, whether or not the object is convergent.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = u64> {
         let has_parts = self.has_parts();
@@ -96,5 +91,5 @@ impl Object {
 }
 
 fn latest<'a>(entries: impl Iterator<Item = &'a Entry>) -> Option<&'a Entry> {
-    entries.max_by_key(|entry| (entry.expiry_ms == 0, entry.expiry_ms))
+    entries.max_by_key(|entry| lasts_until_ms(entry.expiry_ms))
 }

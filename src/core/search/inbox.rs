@@ -15,7 +15,7 @@ use crate::api::collection::searchable;
 use crate::api::convergent::entries::merged;
 use crate::api::search::IndexSettings;
 use crate::api::search::fields::FieldChoice;
-use crate::causality::{Dots, Object, PartitionClock};
+use crate::causality::{Dots, Object, PartitionClock, later_expiry_ms};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::limits::{INDEX_REQUESTS_MAX, INDEX_SLICE_BYTES};
 use crate::marks::sometimes;
@@ -109,9 +109,7 @@ impl Document {
                 merged.as_ref().map_or_else(|| object.expiry_ms_of(entry), |it| it.expiry_ms);
             match values.iter_mut().find(|(value, _)| *value == text) {
                 // Equal siblings are one document, which lives as long as any of them.
-                Some((_, 0)) => {}
-                Some((_, expiry_ms)) if until_ms == 0 => *expiry_ms = 0,
-                Some((_, expiry_ms)) => *expiry_ms = until_ms.max(*expiry_ms),
+                Some((_, expiry_ms)) => *expiry_ms = later_expiry_ms(*expiry_ms, until_ms),
                 None => values.push((text, until_ms)),
             }
         }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::api::search::fields::{FieldChoice, Sort};
 use crate::api::search::{IndexSettings, Score, TextQuery};
+use crate::causality::has_expired;
 use crate::hash::{Key, PartitionId};
 use crate::ordering::{CollectMap, OrderBy};
 use crate::search::analyzer::{text_hash, words};
@@ -128,7 +129,7 @@ impl TextIndex for NaiveIndex {
                 continue;
             }
             let is_visible = |value: &&Value| {
-                let is_live = value.expiry_ms == 0 || value.expiry_ms > scope.unix_ms;
+                let is_live = !has_expired(value.expiry_ms, scope.unix_ms);
                 is_live && key.bucket == scope.bucket && scope.partitions.contains(partition)
             };
             for value in values.iter().filter(is_visible) {

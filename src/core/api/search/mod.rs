@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::conversion::ConversionStep;
 use super::redis_settings::RedisSettings;
 use super::{BucketChange, Fault};
-use crate::causality::PartitionClock;
+use crate::causality::{PartitionClock, has_expired};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::SEARCH_BUCKETS_MAX;
 use fields::{Counts, FieldChange, Refinement};
@@ -455,12 +455,11 @@ impl Searched {
     pub(crate) fn hide_expired(&mut self, unix_ms: u64) {
         if let Results::Hits(Hits { hits, total, .. }) = &mut self.results {
             hits.retain_mut(|hit| {
-                while let Some(next) =
-                    hit.fallback.take_if(|_| (1..=unix_ms).contains(&hit.expiry_ms))
+                while let Some(next) = hit.fallback.take_if(|_| has_expired(hit.expiry_ms, unix_ms))
                 {
                     *hit = Hit { siblings: hit.siblings - 1, ..*next };
                 }
-                let is_live = hit.expiry_ms == 0 || hit.expiry_ms > unix_ms;
+                let is_live = !has_expired(hit.expiry_ms, unix_ms);
                 *total = total.saturating_sub(u64::from(!is_live));
                 is_live
             });

@@ -690,7 +690,7 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         Reply::Searched(searched) => searched.hide_expired(unix_ms),
         Reply::Read(read) => {
             sometimes!("a value was over when it was shown", !read.siblings.iter().all(is_live));
-            read.siblings.retain(is_live);
+            read.hide_expired(unix_ms);
         }
         Reply::Conflicts(conflicts) => {
             for (_, siblings) in &mut conflicts.items {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::api::collection::Kind;
 use crate::api::transaction::Listing;
+use crate::causality::has_expired;
 use crate::hash::{Key, Token};
 use crate::redis::commands::{Command, Control};
 use crate::redis::eval::scans::compile;
@@ -126,7 +127,7 @@ fn page(
             next = Some(key.token.block());
             break;
         }
-        if !(1..=now_ms).contains(&expiry_ms) {
+        if !has_expired(expiry_ms, now_ms) {
             keys.insert(key.clone(), kind);
         }
     }

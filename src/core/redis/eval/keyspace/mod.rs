@@ -23,6 +23,7 @@ use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
 use crate::api::{Capability, Expiry, Fault, PlacedBucket, Rejection};
+use crate::causality::has_expired;
 use crate::hash::{BucketId, Key};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
@@ -134,7 +135,7 @@ impl<'k> Keyspace<'k> {
     ) -> Self {
         let (mut states, meter) = (SmallMap::default(), Meter::default());
         for (key, stored) in keys {
-            let stored = stored.filter(|it| !(1..=environment.unix_ms).contains(&it.expiry_ms));
+            let stored = stored.filter(|it| !has_expired(it.expiry_ms, environment.unix_ms));
             states.insert(key.clone(), KeyState::new(stored));
         }
         meter.set(environment.spent_steps);
@@ -479,7 +480,7 @@ impl<'k> Keyspace<'k> {
 
     /// Replaces a key. A value whose expiry is in the past deletes it.
     pub(super) fn set(&mut self, key: &Key, stored: Stored) {
-        let is_expired = (1..=self.environment.unix_ms).contains(&stored.expiry_ms);
+        let is_expired = has_expired(stored.expiry_ms, self.environment.unix_ms);
         self.note(key, Edit::Whole);
         let state = self.state(key);
         (state.stored, state.change) = ((!is_expired).then_some(stored), Change::Value);
@@ -488,7 +489,7 @@ impl<'k> Keyspace<'k> {
     /// Changes the expiry of a key that exists. One in the past deletes it.
     pub(super) fn set_expiry(&mut self, key: &Key, expiry_ms: u64) {
         self.note(key, Edit::Expiry);
-        if (1..=self.environment.unix_ms).contains(&expiry_ms) {
+        if has_expired(expiry_ms, self.environment.unix_ms) {
             self.take(key);
         } else if let KeyState { stored: Some(stored), change, .. } = self.read(key) {
             (stored.expiry_ms, *change) = (expiry_ms, Change::Expiry.max(*change));

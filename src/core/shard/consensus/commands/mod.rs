@@ -106,8 +106,7 @@ fn read(workspace: &Workspace, key: &Key) -> Read {
 
 /// What a read of an object returns.
 pub(super) fn show(workspace: &Workspace, object: &Object) -> Read {
-    let mut object = object.clone();
-    object.hide_expired(workspace.unix_ms);
+    let object = object.unexpired(workspace.unix_ms);
     Read {
         context: encode_context(workspace.partition, &object.cover()).into(),
         vector_clock: object.vector_clock(),

@@ -14,7 +14,7 @@ use crate::api::Fault;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrites, StoredPage};
 use crate::api::transaction::absent_at;
-use crate::causality::{ActorExt, Dot, Object, RoundId, reconcile};
+use crate::causality::{ActorExt, Dot, Object, RoundId, lasts_until_ms, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
 use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
@@ -78,7 +78,9 @@ impl Workspace {
     pub(crate) fn key_value(&self, key: &Key) -> Option<KeyValue> {
         let winner = self.value(key)?;
         let rule = self.layout.as_ref().and_then(|layout| layout.buckets.rule(key));
-        let merged = rule.and_then(|_| merge::siblings(&self.unexpired(key).shown(), rule));
+        let merged = rule.and_then(|_| {
+            merge::siblings(&self.object(key).unexpired(self.unix_ms).visible(), rule)
+        });
         let payload = merged.unwrap_or_else(|| winner.payload.clone());
         Some(KeyValue { kind: Kind::of(winner), payload, expiry_ms: winner.expiry_ms })
     }
@@ -107,8 +109,7 @@ impl Workspace {
         for ((key, effect), (_, used)) in effects.into_iter().zip(changed()) {
             let (is_ordered, is_blind) = (view.orders_writes(&key), used.version.is_none());
             let basis = self.value(&key).filter(|_| is_ordered && !is_blind);
-            let basis_lasts_until_ms =
-                basis.map_or(0, |it| if it.expiry_ms == 0 { u64::MAX } else { it.expiry_ms });
+            let basis_lasts_until_ms = basis.map_or(0, |it| lasts_until_ms(it.expiry_ms));
             let generation = if let Effect::Store { kind, payload, .. } = &effect {
                 Head::decode(*kind, payload).map(|head| head.generation)
             } else {
@@ -206,13 +207,7 @@ impl Workspace {
     }
 
     fn shown_dots(&self, key: &Key) -> Vec<Dot> {
-        self.unexpired(key).siblings().iter().map(|entry| entry.dot).collect()
-    }
-
-    fn unexpired(&self, key: &Key) -> Object {
-        let mut object = self.object(key).clone();
-        object.hide_expired(self.unix_ms);
-        object
+        self.object(key).unexpired(self.unix_ms).siblings().iter().map(|entry| entry.dot).collect()
     }
 }
 

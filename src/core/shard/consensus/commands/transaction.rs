@@ -11,7 +11,7 @@ use super::workspace::{Effects, Workspace};
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::Transaction;
 use crate::api::{Fault, Reply};
-use crate::causality::Object;
+use crate::causality::{Object, has_expired};
 use crate::hash::Key;
 use crate::limits::TRANSACTION_STEPS_MAX;
 use crate::marks::sometimes;
@@ -38,7 +38,7 @@ pub(crate) fn run(
         environment.get_or_insert(Environment { value_bytes_max, ..workspace.environment() });
     // A script keeps the time of its first run, but keys expire by the time of this round.
     if let Some(listing) = transaction.listing.as_mut().and_then(Arc::get_mut) {
-        listing.keys.retain(|_, (_, expiry_ms)| !(1..=workspace.unix_ms).contains(expiry_ms));
+        listing.keys.retain(|_, (_, expiry_ms)| !has_expired(*expiry_ms, workspace.unix_ms));
     }
     let source = &mut |id| workspace.page(store, id);
     let mut late = Vec::new();

@@ -56,8 +56,8 @@ impl<'a> Expected<'a> {
                     && it.mode() == Mode::Masterless
                     && !it.is_linearizable(self.key.bucket)
             });
-        let mut object = keeps_siblings.then(|| workspace.object(self.key).clone())?;
-        object.hide_expired(workspace.unix_ms);
+        let mut object =
+            keeps_siblings.then(|| workspace.object(self.key).unexpired(workspace.unix_ms))?;
         object.delete_attempts(|entry| self.context.covers(entry), &VersionVector::new());
         object.entries.retain(|entry| !self.context.covers(entry));
         (!object.entries.is_empty()).then_some(object)

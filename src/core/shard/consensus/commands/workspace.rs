@@ -212,9 +212,7 @@ impl Workspace {
         let Some(rule) = layout.and_then(|layout| layout.buckets.rule(key)) else {
             return Stored::of(object.live_winner(self.unix_ms).as_slice(), None);
         };
-        let mut object = object.clone();
-        object.hide_expired(self.unix_ms);
-        Stored::of(&object.shown(), Some(rule))
+        Stored::of(&object.unexpired(self.unix_ms).visible(), Some(rule))
     }
 
     /// Keeps the keyspace events of a command that has been committed.

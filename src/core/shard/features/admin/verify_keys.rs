@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::contents::{self, Version};
 use crate::api::{Capability, Compared, Fault, Holding, Reply, Standing, Verified};
-use crate::causality::{Dot, Object};
+use crate::causality::{Dot, Object, has_expired};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, SLOTS, Token};
 use crate::limits::WRITE_TIMEOUT_MS;
@@ -269,7 +269,7 @@ impl VerifyKeysOp {
                 continue;
             }
             // Replicas remove an expired value at different times, and without a write.
-            let expires = |it: &Version| (1..=unix_ms + SETTLING_MS).contains(&it.expiry_ms);
+            let expires = |it: &Version| has_expired(it.expiry_ms, unix_ms + SETTLING_MS);
             let mut is_counted =
                 self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
             for ((replica, _), mine) in lists.iter().zip(&held) {

@@ -22,7 +22,6 @@ use crate::shard::protocol::changes::{
 use crate::shard::protocol::{Message, PageOf, ReadAnswer, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::shard::replication::expiry;
-use crate::shard::replication::read::shown;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
@@ -441,8 +440,8 @@ fn item(
     {
         journal.expect_expiry(id, &key, &object);
     }
-    let merge = if object.entries.len() > 1 { cx.view.merge_rule(&key) } else { None };
-    let mut read = (!object.entries.is_empty()).then(|| Read::of(shown(&object), merge));
+    let rule = || cx.view.merge_rule(&key);
+    let mut read = (!object.entries.is_empty()).then(|| Read::of_object(&object, rule));
     // The members are read later, and must then be no older than the cursor.
     if let Some((read, owned)) = read.as_mut().zip(cx.partitions.owned(id))
         && is_split(&object)

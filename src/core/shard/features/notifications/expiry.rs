@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use super::Notifier;
 use crate::api::Cause;
-use crate::causality::Object;
 use crate::hash::{Key, Token};
 use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS};
 use crate::marks::sometimes;
@@ -49,7 +48,7 @@ impl Expiries {
 
     /// Notes a record that was put.
     pub(crate) fn stage(&mut self, record: &Record) {
-        let (key, absent_at_ms) = (&record.key, absent_at_ms(&record.object));
+        let (key, absent_at_ms) = (&record.key, record.object.absent_at_ms());
         let has_timer = || {
             self.due.contains(key.token)
                 || self.cold.contains_key(&key.token)
@@ -74,19 +73,6 @@ impl Expiries {
     pub(crate) fn memory_bytes(&self) -> usize {
         self.due.memory_bytes()
     }
-}
-
-/// When a key becomes absent by itself: `None` if it is absent, or has a value without a TTL.
-fn absent_at_ms(object: &Object) -> Option<u64> {
-    if object.has_parts() {
-        return object.expiries().next();
-    }
-    let never = |expiry_ms| if expiry_ms == 0 { u64::MAX } else { expiry_ms };
-    object
-        .live(0)
-        .map(|entry| never(object.expiry_ms_of(entry)))
-        .max()
-        .filter(|&at_ms| at_ms != u64::MAX)
 }
 
 fn expiries(notifier: &mut Notifier, unix_ms: u64) -> Option<&mut Expiries> {
@@ -156,7 +142,7 @@ fn examine(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
         let (read, depends_on) = cx.loader.read(cx.table, &entry, Reader::Notifications);
         let expiries = expiries(notifier, cx.now.unix_ms).expect("it had a timer");
         match read {
-            Some((key, Lookup::Found(object))) => match absent_at_ms(&object) {
+            Some((key, Lookup::Found(object))) => match object.absent_at_ms() {
                 Some(at_ms) if at_ms > unix_ms => expiries.due.insert(token, at_ms),
                 Some(_) => publish(cx, notifier, depends_on, key),
                 None => {}

@@ -237,7 +237,7 @@ impl SearchOp {
         reply: Reply,
     ) -> Next<Self> {
         let values = if let Reply::Read(mut read) = reply {
-            read.siblings.retain(|entry| !entry.is_expired(cx.now.unix_ms));
+            read.hide_expired(cx.now.unix_ms);
             // Of concurrent SETs in a convergent bucket, only the winner is the key's value.
             if cx.view.is_convergent(self.search.bucket) {
                 read.siblings.truncate(1);

@@ -152,10 +152,6 @@ impl ExpirySchedule {
     }
 }
 
-pub(crate) fn has_only_expired(object: &Object, unix_ms: u64) -> bool {
-    !object.entries.is_empty() && object.live_winner(unix_ms).is_none()
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Horizon {
     /// Values that have expired by this time may be purged.

@@ -337,7 +337,7 @@ impl Partition {
         }
         if let Some(dot) = earlier_attempt(&held, &write) {
             sometimes!("a retry found the value of its earlier attempt");
-            let existed = visible_count(&held) > 1;
+            let existed = held.visible_count() > 1;
             let stamp = write.identity.map(|identity| stamp_of(identity, dot, existed, unix_ms));
             return self.repeated(held, write, dot, stamp);
         }
@@ -389,7 +389,7 @@ impl Partition {
             gone.push(dot);
         }
         gone.sort_unstable();
-        let siblings = visible_count(&effect.object);
+        let siblings = effect.object.visible_count();
         sometimes!("a write left three siblings or more", siblings >= 3);
         sometimes!("a losing sibling was dropped at the limit", dropped_count > 0);
         sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
@@ -447,7 +447,7 @@ impl Partition {
             Box::new(Record { cause: Cause::Notes, ..record })
         });
         let (held, previous) = (fill(held, &self.clock), own.map(|entry| entry.payload));
-        let siblings = visible_count(&held);
+        let siblings = held.visible_count();
         let existed = stamp.map_or(siblings > 1, |stamp| stamp.existed);
         let seen = write.seen;
         // A replica that merges this object has seen the dot, or a write that supersedes it.
@@ -476,9 +476,7 @@ fn earlier_attempt(held: &Object, write: &Write) -> Option<Dot> {
 
 /// The winner among the live values that `seen` replaces.
 fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
-    let is_replaced = |entry: &&Entry| seen.replaces(entry) && held.is_live(entry, unix_ms);
-    let live = held.entries.iter().filter(is_replaced);
-    let winner = live.max_by_key(|entry| (entry.hlc, entry.dot));
+    let winner = held.live_winner_among(unix_ms, |entry| seen.replaces(entry));
     winner.map(|entry| entry.payload.clone())
 }
 
@@ -521,7 +519,7 @@ fn without_losers(
     staying.sort_unstable();
     // Exempt the winner: the new value, or else the newest surviving sibling.
     let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
-    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > (entry.hlc, entry.dot))) {
+    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > entry.rank())) {
         staying.pop();
     }
     let mut bytes: usize = staying.iter().map(|loser| loser.2).sum();
@@ -538,10 +536,4 @@ fn without_losers(
     }
     held.entries.retain(|sibling| !dropped.contains(&sibling.dot));
     (held, dropped)
-}
-
-/// Number of siblings that a reader is shown.
-fn visible_count(object: &Object) -> usize {
-    let is_single = object.entries.len() < 2 || object.has_parts();
-    if is_single { object.has_value().into() } else { object.visible().len() }
 }

@@ -111,9 +111,9 @@ impl Block {
         if let Reply::Fault(fault) = reply {
             self.may_be_applied |= is_write && fault.outcome() != Outcome::Refused;
             self.fault.get_or_insert(fault);
-        } else if let Reply::Read(read) = reply {
-            let is_live = |entry: &Entry| !entry.is_expired(cx.now.unix_ms);
-            let value = read.siblings.into_iter().find(is_live);
+        } else if let Reply::Read(mut read) = reply {
+            read.hide_expired(cx.now.unix_ms);
+            let value = read.siblings.into_iter().next();
             let needs_members =
                 value.as_ref().is_some_and(is_chunked) && self.wanted[index].is_some();
             if self.found.insert(index, value).is_none() && needs_members {

@@ -20,7 +20,6 @@ use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Reader};
-use crate::shard::replica::partition::expiry::has_only_expired;
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
 
 /// Pause between checks while the node starts or its clock is not trusted.
@@ -116,7 +115,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
     if !records.is_empty() {
         cx.clocks.highest_purge_ms = cx.clocks.highest_purge_ms.max(cx.now.unix_ms);
         cx.counters.expired += count(&records);
-        let is_hidden = |it: &&Record| has_only_expired(&it.object, cx.now.unix_ms);
+        let is_hidden = |it: &&Record| it.object.has_only_expired(cx.now.unix_ms);
         let hidden = records.iter().map(|it| &**it).find(is_hidden).map(|it| it.key.bucket);
         cx.partitions.store(cx.table, records, None);
         // A sibling that expired later stays, and must not count again until the next check.
@@ -146,7 +145,7 @@ fn reschedule(
     if let Some(delay_ms) = retry_ms {
         expiring.postpone(key.token, unix_ms, delay_ms);
     }
-    if has_only_expired(object, unix_ms) {
+    if object.has_only_expired(unix_ms) {
         expiring.expired.insert(key.token, (partition, key.bucket), unix_ms);
     }
     if object.ctx.has_retry_markers() {

@@ -28,10 +28,9 @@ use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
+use crate::api::shown::shown_at;
 use crate::api::{Fault, Read, Reply, Request};
-use crate::causality::{
-    Entry, NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile,
-};
+use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
@@ -606,7 +605,7 @@ impl Completed<'_> {
         } else {
             (Bytes::new(), VersionVector::new())
         };
-        let siblings = visible(object, cx.now.unix_ms);
+        let siblings = shown_at(object, cx.now.unix_ms);
         let read = Read { siblings, context, vector_clock, unsettled, merge };
         let reply = Reply::Read(read);
         cx.answer_by(origin, depends_on, reply, deadline, Late::TimedOut);
@@ -658,21 +657,6 @@ fn durable_on(view: &ShardView, demand: Demand, replicas: &[NodeId]) -> usize {
 
 fn key_of(request: &Request) -> &Key {
     request.op.key().expect("a read has a key")
-}
-
-/// The siblings that a client is shown of an object at `unix_ms`, the winner first.
-fn visible(mut object: Object, unix_ms: u64) -> Vec<Entry> {
-    if object.entries.len() > 1 || object.has_parts() {
-        // Hide expired copies first, so that of two copies of one value the live one is shown.
-        object.hide_expired(unix_ms);
-        return shown(&object);
-    }
-    object.entries
-}
-
-/// The visible siblings of an object, or the one value that its parts make.
-pub(crate) fn shown(object: &Object) -> Vec<Entry> {
-    entries::merged(object).map_or_else(|| object.siblings(), |merged| vec![merged])
 }
 
 /// The object in an answer, including the surviving data of a replica that lost records.

@@ -20,6 +20,7 @@ use bytes::Bytes;
 
 use super::partition_query::PartitionQuery;
 use super::survey::{Question, Survey};
+use crate::api::shown::shown;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
 use crate::hash::{Key, Token};
@@ -409,8 +410,7 @@ impl ScanOp {
     fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
         let values = self.shows_siblings;
         let item = |(key, object): (Key, Object)| {
-            let merge = if object.entries.len() > 1 { view.merge_rule(&key) } else { None };
-            let read = values.then(|| Read::of(super::shown(&object), merge));
+            let read = values.then(|| Read::of_object(&object, || view.merge_rule(&key)));
             (key, read)
         };
         Reply::Page(Page { items: items.into_iter().map(item).collect(), next })
@@ -460,6 +460,6 @@ const ROUND_STRIDE: usize = PARTITIONS_MAX as usize;
 const ROUNDS: usize = 4;
 
 fn conflicts(items: Vec<(Key, Object)>, next: Token) -> Reply {
-    let item = |(key, object): (Key, Object)| (key, super::shown(&object));
+    let item = |(key, object): (Key, Object)| (key, shown(&object));
     Reply::Conflicts(Conflicts { items: items.into_iter().map(item).collect(), next })
 }

@@ -296,7 +296,7 @@ pub(crate) fn read_local(
     }
     // A caller that wants neither a value nor a context only compares the dots.
     let (lookup, depends_on) = if full_up_to == OUTLINE_ONLY || full_up_to == 0 && !wants_context {
-        fetch_outline(cx.table, cx.queues, key, outline_suffices)
+        fetch_outline(cx.table, cx.queues, key, Object::outline_suffices)
     } else {
         fetch(cx.table, cx.queues, key)
     };
@@ -318,7 +318,7 @@ pub(crate) fn read_local(
     if !wants_context && stored.entries.len() == 1 {
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
     }
-    if full_up_to == 0 || full_up_to == OUTLINE_ONLY && outline_suffices(&stored) {
+    if full_up_to == 0 || full_up_to == OUTLINE_ONLY && stored.outline_suffices() {
         stored
             .entries
             .iter_mut()
@@ -332,17 +332,6 @@ pub(crate) fn read_local(
         ReadAnswer::Digest(digest(stored.dots()))
     };
     Local::Answer(answer, depends_on)
-}
-
-/// Whether the type and the expiry that a read shows are the same without the payloads.
-fn outline_suffices(object: &Object) -> bool {
-    !object.has_parts() && !expiry_needs_values(object)
-}
-
-/// Which sibling outlasts an expired one depends on whether their values are equal.
-fn expiry_needs_values(object: &Object) -> bool {
-    object.entries.windows(2).any(|pair| pair[0].expiry_ms != pair[1].expiry_ms)
-        && !object.has_parts()
 }
 
 /// Whether these items may be merged here now.

@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::expiry_needs_values;
 use crate::api::{Capability, Scan};
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
@@ -467,7 +466,7 @@ impl Filter {
         key.bucket == self.scan.bucket
             && key.bytes.starts_with(&self.scan.prefix)
             && self.glob.as_ref().is_none_or(|glob| glob.matches(&key.bytes))
-            && (self.of == PageOf::Bucket || !object.has_parts() && object.visible().len() > 1)
+            && (self.of == PageOf::Bucket || object.visible_count() > 1)
     }
 
     /// Reads a record, and its large values only if the page needs them.
@@ -482,7 +481,7 @@ impl Filter {
     }
 
     fn needs_values(&self, object: &Object) -> bool {
-        self.scan.values || self.lists_names() && expiry_needs_values(object)
+        self.scan.values || self.lists_names() && object.expiry_needs_values()
     }
 
     /// Whether the page is for a scan that shows no values.

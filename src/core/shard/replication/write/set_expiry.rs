@@ -20,7 +20,7 @@
 
 use super::{Goal, Versions};
 use crate::api::{Capability, Expiry, OnlyIf, Reply};
-use crate::causality::Entry;
+use crate::causality::{Entry, has_expired, lasts_until_ms};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Late;
@@ -56,7 +56,7 @@ pub(super) fn set_expiry(
         if names_origin(cx.view, &goal, (renewed.expiry_ms, expiry_ms)) {
             write.origin = stored.origin_for(renewed);
         }
-        let is_deletion = (1..=unix_ms).contains(&expiry_ms);
+        let is_deletion = has_expired(expiry_ms, unix_ms);
         if write.keeps_losers && !is_deletion {
             // Replace all copies of this value, but no concurrent sibling.
             let copies =
@@ -72,7 +72,7 @@ pub(super) fn set_expiry(
 /// for it.
 fn names_origin(view: &ShardView, goal: &Goal, (old_ms, new_ms): (u64, u64)) -> bool {
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
-    let expires_first = old_ms == 0 || (1..=old_ms).contains(&new_ms);
+    let expires_first = lasts_until_ms(new_ms) <= lasts_until_ms(old_ms);
     let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();
     replicas.len() > 1 && expires_first && view.supports(Capability::ShortenedExpiry)
         || view.has_renewals() && is_awaited()

@@ -10,13 +10,13 @@ use crate::api::collection::paged::Head;
 use crate::api::convergent::chunks::{Wanted, members_in, searchable, with_members};
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::{Size, Spans, is_split};
+use crate::api::shown::shown;
 use crate::api::{Capability, Command, Download, Fault, Op, Read, Reply, Request};
 use crate::causality::{Dot, Entry, Object, encode_context};
 use crate::hash::PartitionId;
 use crate::limits::{COLLECTION_PART_BYTES, HIT_COLLECTION_BYTES_MAX, WHOLE_COLLECTION_BYTES_MAX};
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Origin, Seq};
-use crate::shard::replication::read::shown;
 use crate::shard::view::{Quorum, Routing};
 
 /// How the members that were gathered are shown.

@@ -1,0 +1,36 @@
+//! Turns what a key shows into the siblings of a reply. The rule is in `causality/visibility.rs`.
+//!
+//! A reply may wait for the disk or for earlier replies. So each sibling carries the time at which
+//! it is gone, and whoever uses a read calls [`Read::hide_expired`] first.
+
+use super::convergent::entries::merged;
+use super::{Merge, Read};
+use crate::causality::{Entry, Object};
+
+/// The visible siblings of an object, the winner first, or the one value that its parts make.
+pub(crate) fn shown(object: &Object) -> Vec<Entry> {
+    merged(object).map_or_else(|| object.siblings(), |value| vec![value])
+}
+
+/// The siblings for a read at `unix_ms`. A lone value is left to [`Read::hide_expired`].
+#[inline]
+pub(crate) fn shown_at(mut object: Object, unix_ms: u64) -> Vec<Entry> {
+    if object.entries.len() > 1 || object.has_parts() {
+        object.hide_expired(unix_ms);
+        return shown(&object);
+    }
+    object.entries
+}
+
+impl Read {
+    /// A read without context or clocks. The merge rule is looked up only if there are siblings.
+    pub(crate) fn of_object(object: &Object, rule: impl FnOnce() -> Option<Merge>) -> Self {
+        Self::of(shown(object), if object.entries.len() > 1 { rule() } else { None })
+    }
+
+    /// Removes the siblings that have expired at `unix_ms`.
+    #[inline]
+    pub(crate) fn hide_expired(&mut self, unix_ms: u64) {
+        self.siblings.retain(|entry| !entry.is_expired(unix_ms));
+    }
+}
