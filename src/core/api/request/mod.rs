@@ -2,6 +2,7 @@
 
 pub(super) mod id;
 
+use super::deadline::default_timeout_ms;
 use super::{Attempt, Consistency, Op, RequestId};
 use crate::causality::SessionPart;
 
@@ -64,15 +65,7 @@ pub enum Variation {
 impl Request {
     /// A request for `op` with the default consistency level and timeout.
     pub fn new(op: Op) -> Self {
-        let left_ms = if op.is_write() {
-            crate::limits::WRITE_TIMEOUT_MS
-        } else if matches!(op, Op::Search(_)) {
-            crate::limits::SEARCH_TIMEOUT_MS
-        } else if matches!(op, Op::Scan(_) | Op::Count { .. }) {
-            crate::limits::SCAN_TIMEOUT_MS
-        } else {
-            crate::limits::READ_TIMEOUT_MS
-        };
+        let left_ms = default_timeout_ms(&op);
         Self {
             op,
             level: Consistency::default(),
@@ -111,9 +104,4 @@ impl Request {
         self.left_ms = chosen_ms.unwrap_or(default_ms);
         self.is_timeout_chosen = chosen_ms.is_some();
     }
-}
-
-/// Whether the timeout of a new request is a default, which grows with the distance between sites.
-pub(crate) fn is_default_timeout(ms: u32) -> bool {
-    ms == crate::limits::READ_TIMEOUT_MS || ms == crate::limits::WRITE_TIMEOUT_MS
 }

@@ -20,11 +20,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Context;
+use crate::api::deadline::Deadline;
 use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext};
 use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::protocol::{Seq, Ticket, byte, remaining_ms_floor};
+use crate::shard::protocol::{Seq, Ticket, byte};
 use crate::shard::replica::Duty;
 use crate::shard::view::{KeyPlacement, Path, Quorum};
 use crate::time::Mono;
@@ -44,7 +45,7 @@ struct Attempts {
     /// The write to start if the current attempt, which then only reads its key, succeeds.
     probed: Option<Box<Request>>,
     second: Option<Box<Request>>,
-    deadline: Mono,
+    deadline: Deadline,
 }
 
 impl AvailableRequests {
@@ -57,7 +58,7 @@ impl AvailableRequests {
 impl Attempts {
     /// The attempt that follows a reply, unless that reply is for the client.
     fn next(&mut self, reply: &Reply, now: Mono) -> Option<Box<Request>> {
-        let (probed, left_ms) = (self.probed.take(), remaining_ms_floor(now, self.deadline));
+        let (probed, left_ms) = (self.probed.take(), self.deadline.left_ms(now));
         let mut request = if lacks_replicas(reply) {
             let second = self.second.take().filter(|_| left_ms > 0)?;
             sometimes!("a refused request at available was tried again with one replica");
@@ -80,7 +81,7 @@ impl Context<'_> {
         if !self.may_degrade(&at_one) || planted(ExtraBug::AvailableNeedsMajority) {
             return;
         }
-        let deadline = self.now.mono.plus_ms(request.left_ms.into());
+        let deadline = Deadline::after(self.now.mono, request.left_ms);
         let mut attempts =
             Attempts { is_degraded: false, probed: None, second: Some(at_one), deadline };
         if let Some(place) = self.weakest_place(&request.op) {

@@ -12,10 +12,9 @@ use std::ops::{Deref, DerefMut};
 
 use super::{Context, OperationId, Patience, Responder, Work};
 use crate::api::Fault;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
-use crate::shard::protocol::{
-    CallId, Message, Nack, Seq, describe_refusal, remaining_ms_ceil, unavailable,
-};
+use crate::shard::protocol::{CallId, Message, Nack, Seq, describe_refusal, unavailable};
 use crate::shard::view::{Quorum, ShardView};
 use crate::time::Mono;
 
@@ -27,7 +26,7 @@ pub(crate) struct Collector<A = ()> {
     calls: Vec<Call<A>>,
     /// The nodes that may still be called, the next one first.
     candidates: VecDeque<NodeId>,
-    deadline: Mono,
+    deadline: Deadline,
     /// When to turn to another node, or to ask again.
     overdue_at: Mono,
     /// Whether the next call in place of a silent replica is a hedge. A read has at most one.
@@ -65,7 +64,7 @@ pub(crate) enum Remedy {
 // Whom to call.
 impl<A> Collector<A> {
     /// A collector that calls these nodes in order, as they are needed.
-    pub(crate) fn new(candidates: Vec<NodeId>, deadline: Mono) -> Self {
+    pub(crate) fn new(candidates: Vec<NodeId>, deadline: Deadline) -> Self {
         let (calls, candidates) = (Vec::new(), candidates.into());
         Self { calls, candidates, deadline, overdue_at: NEVER, may_hedge: true }
     }
@@ -74,7 +73,7 @@ impl<A> Collector<A> {
     pub(crate) fn of_all(
         nodes: impl IntoIterator<Item = NodeId>,
         now: Mono,
-        deadline: Mono,
+        deadline: Deadline,
     ) -> Self {
         let call = |node| Call { node, sent: now, state: CallState::Waiting };
         Self { calls: nodes.into_iter().map(call).collect(), ..Self::new(Vec::new(), deadline) }
@@ -245,15 +244,15 @@ impl<A> Collector<A> {
 impl<A> Collector<A> {
     /// When the operation needs its next timer event.
     pub(crate) fn wake(&self) -> Mono {
-        self.overdue_at.min(self.deadline)
+        self.overdue_at.min(self.deadline.at())
     }
 
-    pub(crate) fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Deadline {
         self.deadline
     }
 
     pub(crate) fn is_expired(&self, now: Mono) -> bool {
-        now >= self.deadline
+        self.deadline.has_passed(now)
     }
 
     pub(crate) fn is_overdue(&self, now: Mono) -> bool {
@@ -262,7 +261,7 @@ impl<A> Collector<A> {
 
     /// The timeout for a message that is sent now.
     pub(crate) fn left_ms(&self, now: Mono) -> u32 {
-        remaining_ms_ceil(now, self.deadline)
+        self.deadline.left_ms_ceil(now)
     }
 
     /// Sets the timer, in place of any earlier one.
@@ -298,7 +297,7 @@ impl<A> Collector<A> {
         let (now, next) = (cx.now.mono, self.candidates.front().copied());
         self.iter().any(|call| {
             call.is_waiting()
-                && now.ms_since(call.sent) < self.deadline.ms_since(now)
+                && self.deadline.is_in_first_half(call.sent, now)
                 && cx.is_worth_awaiting(work, (call.node, call.sent), next)
         })
     }
@@ -307,7 +306,7 @@ impl<A> Collector<A> {
     pub(crate) fn may_fail_over(&self, cx: &mut Context<'_>) -> bool {
         let now = cx.now.mono;
         let can_wait = self.last().is_some_and(|call| {
-            call.is_waiting() && now.ms_since(call.sent) < self.deadline.ms_since(now)
+            call.is_waiting() && self.deadline.is_in_first_half(call.sent, now)
         });
         !can_wait || !self.has_candidates() || cx.latency.pace.spend_failover(now)
     }

@@ -21,6 +21,7 @@ use super::log_requests::LogRequest;
 use super::loopback::Loopback;
 use super::parked::{Queue, WaitQueues, Waiting};
 use super::{Next, Operation, OperationId, Operations, parked};
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Reply, Request, RequestId};
 use crate::causality::NodeId;
 use crate::hash::{Key, Token};
@@ -160,13 +161,13 @@ impl Context<'_> {
         origin: Origin,
         depends_on: Seq,
         reply: Reply,
-        deadline: Mono,
+        deadline: Deadline,
         late: Late,
     ) {
         if let Origin::Client(ticket) = origin
             && depends_on > Seq(0)
         {
-            self.out.late.push((ticket, deadline, late));
+            self.out.late.push((ticket, deadline.at(), late));
         }
         self.answer(origin, depends_on, reply);
     }
@@ -229,7 +230,7 @@ impl Context<'_> {
             Waiting::Peer { message, .. } => message.left_ms().unwrap_or(READ_TIMEOUT_MS),
             Waiting::Part { .. } => unreachable!("the batch locks park their own parts"),
         };
-        let deadline = self.now.mono.plus_ms(u64::from(left_ms));
+        let deadline = Deadline::after(self.now.mono, left_ms);
         if let Err(waiting) = self.queues.of(queue).park(token, deadline, waiting) {
             parked::refuse_waiting(self, *waiting, Nack::Overloaded);
         }

@@ -5,6 +5,7 @@
 
 use smallvec::SmallVec;
 
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::shard::protocol::{CallId, Message, Seq};
@@ -26,7 +27,7 @@ pub(crate) struct Held {
     pub(crate) request: HeldRequest,
     pub(crate) waits: Waits,
     pub(crate) since: Mono,
-    pub(crate) until: Mono,
+    pub(crate) deadline: Deadline,
 }
 
 #[derive(Debug)]

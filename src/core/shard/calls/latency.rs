@@ -16,10 +16,10 @@
 use std::collections::BTreeMap;
 
 use super::pace::{Pace, Work};
-use crate::api::is_default_timeout;
+use crate::api::deadline::distant_timeout_ms;
 use crate::causality::NodeId;
 use crate::cluster::RoundTrips;
-use crate::limits::{DISTANT_TIMEOUT_MS_MAX, HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
+use crate::limits::{HEDGE_MS_MAX, REPLICA_TIMEOUT_MS};
 use crate::time::Mono;
 
 /// The initial read estimate in microseconds: slow for a single data center.
@@ -41,9 +41,6 @@ const AVOIDED_MS: u64 = 5_000;
 const READS_PER_HEDGE: u32 = 20;
 /// Hedges that may be saved up.
 const HEDGES_SAVED_MAX: u32 = 10;
-/// The round trips that a default timeout allows. A transaction that deletes across partitions
-/// takes up to nine: a read, the write of its batch log, six for the delete, and the log's removal.
-const TIMEOUT_ROUND_TRIPS: u64 = 10;
 
 /// Latency measurements for every node that was queried.
 #[derive(Debug, Default)]
@@ -89,16 +86,9 @@ impl Latency {
         sent.plus_ms(self.round_trips.allowance_ms(node))
     }
 
-    /// The timeout of a client's new request, which grows with the distance if it is a default.
-    #[inline]
-    pub(crate) fn request_timeout_ms(&self, ms: u32, is_chosen: bool) -> u32 {
-        let distance_ms = TIMEOUT_ROUND_TRIPS * self.round_trips.longest_ms();
-        let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
-        if !is_chosen && is_default_timeout(ms) {
-            ms.max(distance_ms.min(DISTANT_TIMEOUT_MS_MAX))
-        } else {
-            ms
-        }
+    /// What a default timeout grows to at the distance of the farthest node.
+    pub(crate) fn request_timeout_ms(&self, default_ms: u32) -> u32 {
+        distant_timeout_ms(default_ms, self.round_trips.longest_ms())
     }
 
     /// Records an overdue read. A response that never arrives yields no sample, so the time waited
@@ -277,17 +267,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_default_timeout_grows_with_the_distance() {
-        let chosen_ms = 2_000;
+    fn a_default_timeout_allows_for_the_jitter_of_round_trips() {
         let timeouts = |round_trip_ms| {
             let round_trips = [(NodeId([1; 16]), round_trip_ms)].into_iter().collect();
             let latency = Latency { round_trips, ..Latency::default() };
-            [(1_000, false), (2_000, false), (500, true), (chosen_ms, true)]
-                .map(|(ms, is_chosen)| latency.request_timeout_ms(ms, is_chosen))
+            [1_000, 2_000].map(|ms| latency.request_timeout_ms(ms))
         };
-        assert_eq!(timeouts(80), [1_000, 2_000, 500, 2_000]);
-        assert_eq!(timeouts(120), [1_500, 2_000, 500, 2_000]);
-        assert_eq!(timeouts(500), [3_500, 3_500, 500, 2_000]);
+        assert_eq!(timeouts(80), [1_000, 2_000]);
+        assert_eq!(timeouts(120), [1_500, 2_000]);
+        assert_eq!(timeouts(500), [3_500, 3_500]);
     }
 
     #[test]

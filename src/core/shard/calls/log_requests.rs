@@ -3,6 +3,7 @@
 
 use super::{Context, OperationId};
 use crate::api::collection::KindExt;
+use crate::api::deadline::Deadline;
 use crate::api::{
     Attempt, Capability, Command, Condition, Consistency, Fault, Known, Op, Rejection, Reply,
     Request, RequestId, Settled, WriteContext, needs_level,
@@ -25,7 +26,7 @@ pub(crate) struct LogRequest {
     pub(crate) job: Job,
     pub(crate) continuation: Continuation,
     pub(crate) began: Mono,
-    pub(crate) deadline: Mono,
+    pub(crate) deadline: Deadline,
 }
 
 /// What the coordinator does with the result of a request.
@@ -55,7 +56,7 @@ pub(crate) enum Continuation {
 pub(crate) struct Plain {
     pub(crate) ticket: Ticket,
     pub(crate) request: Box<Request>,
-    pub(crate) deadline: Mono,
+    pub(crate) deadline: Deadline,
     pub(crate) begin: Begin,
 }
 
@@ -69,7 +70,7 @@ pub(crate) struct LocalDelete {
     pub(crate) request: Box<Request>,
     /// The versions that the delete's site had.
     pub(crate) found: Object,
-    pub(crate) deadline: Mono,
+    pub(crate) deadline: Deadline,
 }
 
 /// Queues a request for the leader of a partition. The router starts it in the same step.
@@ -79,7 +80,7 @@ pub(crate) fn submit(
     job: Job,
     continuation: Continuation,
 ) {
-    let (began, deadline) = (cx.now.mono, cx.now.mono.plus_ms(left_ms.into()));
+    let (began, deadline) = (cx.now.mono, Deadline::after(cx.now.mono, left_ms));
     let id = cx.operations.open();
     cx.submitted.push_back(LogRequest { id, partition, job, continuation, began, deadline });
 }

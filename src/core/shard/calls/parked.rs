@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::context::Context;
 use super::operations::ShardState;
+use crate::api::deadline::Deadline;
 use crate::api::{Holding, Reply, Request};
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::Token;
@@ -113,7 +114,7 @@ impl WaitQueues {
 #[derive(Debug, Default)]
 pub(crate) struct Parked {
     queues: BTreeMap<Token, TokenQueue>,
-    deadlines: BTreeSet<(Mono, Token, u64)>,
+    deadlines: BTreeSet<(Deadline, Token, u64)>,
     next: u64,
     /// How many tokens have a disk read in progress.
     reads: usize,
@@ -128,7 +129,7 @@ struct TokenQueue {
     cold: bool,
     /// A batch has locked this token.
     held: bool,
-    inputs: VecDeque<(u64, Mono, Waiting)>,
+    inputs: VecDeque<(u64, Deadline, Waiting)>,
 }
 
 impl Waiting {
@@ -180,7 +181,7 @@ impl Parked {
     pub(crate) fn park(
         &mut self,
         token: Token,
-        deadline: Mono,
+        deadline: Deadline,
         input: Waiting,
     ) -> Result<(), Box<Waiting>> {
         if self.deadlines.len() >= PARKED_INPUTS_MAX {
@@ -212,7 +213,7 @@ impl Parked {
     }
 
     /// Removes and returns all inputs waiting for a token, and unblocks it.
-    pub(crate) fn take(&mut self, token: Token) -> VecDeque<(u64, Mono, Waiting)> {
+    pub(crate) fn take(&mut self, token: Token) -> VecDeque<(u64, Deadline, Waiting)> {
         let TokenQueue { inputs, cold, .. } = self.queues.remove(&token).unwrap_or_default();
         self.reads -= usize::from(cold);
         for &(number, deadline, _) in &inputs {
@@ -223,7 +224,7 @@ impl Parked {
 
     /// Requeues inputs from [`Parked::take`] that did not run. They go behind the input that just
     /// blocked again, and ahead of all later arrivals.
-    pub(crate) fn put_back(&mut self, token: Token, inputs: VecDeque<(u64, Mono, Waiting)>) {
+    pub(crate) fn put_back(&mut self, token: Token, inputs: VecDeque<(u64, Deadline, Waiting)>) {
         let queue = self.queues.get_mut(&token).expect("inputs wait only for blocked tokens");
         for &(number, deadline, _) in &inputs {
             self.deadlines.insert((deadline, token, number));
@@ -234,7 +235,7 @@ impl Parked {
     /// Removes an input that has timed out.
     pub(crate) fn take_due(&mut self, now: Mono) -> Option<Waiting> {
         let &(deadline, token, number) = self.deadlines.first()?;
-        if deadline > now {
+        if !deadline.has_passed(now) {
             return None;
         }
         self.deadlines.pop_first();
@@ -246,7 +247,7 @@ impl Parked {
 
     /// When the next input times out.
     pub(crate) fn deadline(&self) -> Option<Mono> {
-        self.deadlines.first().map(|&(deadline, ..)| deadline)
+        self.deadlines.first().map(|&(deadline, ..)| deadline.at())
     }
 
     /// Number of inputs that wait.
@@ -311,8 +312,8 @@ mod tests {
         let (mut parked, token) = (Parked::default(), Token(7));
         let input = |batch: u64| Waiting::Part { batch };
         parked.hold(token);
-        parked.park(token, Mono(1), input(1)).unwrap();
-        parked.park(token, Mono(1), input(2)).unwrap();
+        parked.park(token, Deadline::NEVER, input(1)).unwrap();
+        parked.park(token, Deadline::NEVER, input(2)).unwrap();
         assert!(parked.release(token));
         for _ in 0..3 {
             let mut inputs = parked.take(token);

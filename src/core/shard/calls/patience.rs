@@ -4,6 +4,7 @@
 
 use super::context::Context;
 use crate::api::Request;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::limits::{BROADCAST_TIMEOUT_MS, LOG_DISK_STALL_MS, REPLICA_TIMEOUT_MS};
 use crate::shard::protocol::consensus::Job;
@@ -49,7 +50,7 @@ pub(crate) enum Patience<'a> {
     /// again.
     Relays {
         holders: &'a [NodeId],
-        deadline: Mono,
+        deadline: Deadline,
     },
     Batch {
         leader: NodeId,
@@ -95,7 +96,7 @@ impl Patience<'_> {
             Self::AnyReplica(demand) => REPLICA_TIMEOUT_MS + longest_ms(demand),
             Self::AllOf(nodes) => REPLICA_TIMEOUT_MS + farthest_ms(nodes),
             Self::Relays { holders, deadline } => {
-                Self::AllOf(holders).ms(cx).min(deadline.ms_since(now) / 2)
+                Self::AllOf(holders).ms(cx).min(u64::from(deadline.left_ms(now) / 2))
             }
             Self::Batch { leader, batch, keys } => {
                 let size_ms = (keys + batch.op.bytes() / BATCH_BYTES_PER_MS) as u64;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::Shard;
 use crate::api::collection::Kind;
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Expiry, Policy, Reply, RequestId, WriteContext, databases};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
@@ -146,7 +147,7 @@ impl Shard {
         let mut cx = self.shared.context(now, table, out);
         let reply = Reply::BatchWritten { count: 0, isolated: false, events: Vec::new() };
         let (depends_on, deadline) =
-            (cx.partitions.newest, now.mono.plus_ms(WRITE_TIMEOUT_MS.into()));
+            (cx.partitions.newest, Deadline::after(now.mono, WRITE_TIMEOUT_MS));
         cx.answer_by(
             Origin::Client(ticket),
             depends_on,

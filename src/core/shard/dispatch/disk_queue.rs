@@ -13,11 +13,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::deadline::Deadline;
 use crate::api::{ConvergentWrite, Op, Request};
 use crate::causality::NodeId;
 use crate::limits::{BACKPRESSURE_MS_MAX, DISK_QUEUE_BYTES_MAX, UNDURABLE_BYTES_MAX};
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Message, Payload, Ticket, bytes_of, remaining_ms_floor};
+use crate::shard::protocol::{Message, Payload, Ticket, bytes_of};
 use crate::shard::replica::Condition;
 use crate::time::Mono;
 
@@ -182,8 +183,8 @@ impl DiskQueue {
         self.bytes -= ENTRY_BYTES + cost.bytes;
         // A late copy of a write is still worth merging. Any other is refused as timed out.
         let is_refused = cost.is_movable && gives_up <= now;
-        let deadline = if is_refused { now } else { since.plus_ms(cost.left_ms.into()) };
-        let left_ms = remaining_ms_floor(now, deadline);
+        let left_ms =
+            if is_refused { 0 } else { Deadline::after(since, cost.left_ms).left_ms(now) };
         match &mut write {
             Write::Client(_, request) => request.left_ms = left_ms,
             Write::Peer(_, Message::Fenced { message, .. }) => message.set_left_ms(left_ms),

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 
 use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
-use crate::api::size::Size;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
 use crate::hash::Token;
@@ -65,12 +64,7 @@ impl Features {
         match input {
             Input::Tick => self.on_tick(cx),
             Input::Client { ticket, mut request } => {
-                request.left_ms =
-                    cx.latency.request_timeout_ms(request.left_ms, request.is_timeout_chosen);
-                if !request.is_timeout_chosen {
-                    let extra_ms = Size::of(&request.op).extra_ms();
-                    request.left_ms = request.left_ms.saturating_add(extra_ms);
-                }
+                request.left_ms = request.initial_timeout_ms(cx.latency.round_trips.longest_ms());
                 if let Some(cost) = self.disk_queue.delays_request(cx, &request) {
                     self.disk_queue.push(cx.now.mono, Write::Client(ticket, request), cost);
                 } else if let Some(request) = self.evictor.admit(cx, ticket, request) {
@@ -412,8 +406,7 @@ impl Features {
         // Run merges first, so that a leader learns if another replica has since applied its write.
         inputs.make_contiguous().order_by_key(|(.., waiting)| !waiting.is_merge());
         while let Some((_, deadline, waiting)) = inputs.pop_front() {
-            let left_ms = deadline.ms_since(cx.now.mono);
-            let left_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
+            let left_ms = deadline.left_ms(cx.now.mono);
             match waiting {
                 Waiting::Client { ticket, mut request } => {
                     request.left_ms = left_ms;

@@ -19,7 +19,6 @@ use crate::api::{
 };
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::time::Mono;
 
 const ITEM_BYTES: usize = 14;
 
@@ -643,18 +642,6 @@ impl ReplicaItem {
     pub(crate) fn of_state(key: Key, object: Object) -> Self {
         Self { key, object, dots: Vec::new(), stamp: None }
     }
-}
-
-/// Milliseconds until a deadline, rounded up so that nothing times out early.
-pub(crate) fn remaining_ms_ceil(now: Mono, deadline: Mono) -> u32 {
-    let us = deadline.0.saturating_sub(now.0);
-    u32::try_from(us.div_ceil(1_000)).unwrap_or(u32::MAX)
-}
-
-/// Milliseconds until a deadline, rounded down, for a request that continues on this node and must
-/// not outlast its client's timeout.
-pub(crate) fn remaining_ms_floor(now: Mono, deadline: Mono) -> u32 {
-    u32::try_from(deadline.ms_since(now)).unwrap_or(u32::MAX)
 }
 
 /// The approximate size of an item on the wire.

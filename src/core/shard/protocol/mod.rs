@@ -35,8 +35,7 @@ pub(crate) use io::Origin;
 pub use io::{Counters, Input, Late, Output, Recovered, ShardId, Ticket};
 pub use message::Message;
 pub(crate) use message::{
-    CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness,
-    bytes_of, remaining_ms_ceil, remaining_ms_floor,
+    CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, ReplicaItem, Route, Witness, bytes_of,
 };
 pub use relay::RelayExt;
 pub(crate) use relay::{Payload, Relay};

@@ -7,6 +7,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::harness::world::{Faults, World, node_id};
 use crate::api::Consistency;
+use crate::api::deadline::Deadline;
 use crate::fuzz::scaled;
 use crate::shard::calls::{
     CallState, Collector, Context, Patience, Remedy, Responder, Stragglers, order,
@@ -61,7 +62,8 @@ fn only_the_first_response_of_the_called_node_counts() {
     let (world, mut view) = (World::new(1, NODES, 1, 3, 4, FAULTS), ShardView::default());
     for seed in 0..scaled(20, 200) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut collector = Collector::new((0..NODES).map(node_id).collect(), Mono(1));
+        let mut collector =
+            Collector::new((0..NODES).map(node_id).collect(), Deadline::after(Mono(1), 0_u32));
         let mut model: Vec<History> = Vec::new();
         for step in 0..60 {
             let index = random.random_range(0..NODES);
@@ -105,7 +107,7 @@ fn a_read_hedges_once_and_then_fails_over_until_the_circuit_opens() {
         with_context(|cx| {
             (0..reads).for_each(|_| cx.latency.earn_hedge());
             let (nodes, now) = ([1, 2].map(node_id), cx.now.mono);
-            let mut read = Collector::<()>::new(nodes.to_vec(), now.plus_ms(15));
+            let mut read = Collector::<()>::new(nodes.to_vec(), Deadline::after(now, 15_u32));
             read.call_next(now);
             read.plan_hedge(cx);
             assert_eq!(read.wake(), now.plus_ms(10));
@@ -116,7 +118,7 @@ fn a_read_hedges_once_and_then_fails_over_until_the_circuit_opens() {
             }
             assert_eq!(order::for_read(cx, Quorum::one(&nodes), None), [2, 1].map(node_id));
             read.wait(cx, Patience::Read(nodes[1]));
-            assert_eq!(read.wake(), read.deadline());
+            assert_eq!(read.wake(), read.deadline().at());
         });
     }
 }
@@ -127,7 +129,7 @@ fn later_operations_avoid_a_straggler_unless_it_is_this_node() {
         let (nodes, mut silent) = ([1, 0, 2].map(node_id), Stragglers::known(cx));
         let quorum = Quorum::majority(&nodes);
         assert_eq!(silent.order(cx.view, quorum), [0, 1, 2].map(node_id));
-        silent.add(cx, &Collector::<()>::of_all([0, 1].map(node_id), Mono(0), Mono(1)));
+        silent.add(cx, &Collector::<()>::of_all([0, 1].map(node_id), Mono(0), Deadline::NEVER));
         assert_eq!(silent.order(cx.view, quorum), [2, 0, 1].map(node_id));
         assert_eq!(order::for_chunks(cx, quorum), [0, 2, 1].map(node_id));
     });
@@ -147,7 +149,13 @@ fn a_timeout_allows_for_the_distance_of_the_nodes_that_may_answer() {
             (Patience::AnyReplica(Demand::at(Consistency::Local)), 200),
             (Patience::AnyReplica(Demand::ONE), 300),
             (Patience::AllOf(&nodes), 300),
-            (Patience::Relays { holders: &nodes, deadline: cx.now.mono.plus_ms(500) }, 250),
+            (
+                Patience::Relays {
+                    holders: &nodes,
+                    deadline: Deadline::after(cx.now.mono, 500_u32),
+                },
+                250,
+            ),
         ] {
             assert_eq!(patience.ms(cx), ms, "{patience:?}");
         }

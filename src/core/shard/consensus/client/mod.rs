@@ -23,19 +23,19 @@ use super::partition_map::PartitionMap;
 use super::quorums::Quorums;
 use super::stalls::Stalls;
 use super::timers::{Alarm, Timers};
+use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::{Capability, Fault, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::legacy;
-use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
 use crate::shard::protocol::steps::{Action, StepReply};
-use crate::shard::protocol::{CallId, byte, remaining_ms_floor};
+use crate::shard::protocol::{CallId, byte};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
 use crate::time::{Mono, earliest};
@@ -68,7 +68,7 @@ struct Submission {
     job: Job,
     continuation: Continuation,
     began: Mono,
-    deadline: Mono,
+    deadline: Deadline,
     /// When the next attempt is made, or the deadline.
     alarm: Alarm,
     attempts: u16,
@@ -209,7 +209,7 @@ impl Submission {
             return self.on_refusal(cx, client, without_level_advice(fault));
         }
         let node = self.choose(cx, client, &quorums);
-        let left_ms = remaining_ms_floor(now, self.deadline);
+        let left_ms = self.deadline.left_ms(now);
         let leader_ms = left_ms.saturating_sub(self.margin_ms(cx, node, left_ms));
         if leader_ms == 0 && self.attempts > 0 && self.job.task.is_write() {
             return self.stop_attempts(cx, client);
@@ -244,7 +244,7 @@ impl Submission {
             u64::from(left_ms / 4) + 2 * distance_ms
         } else if distance_ms > 0 && self.job.task.is_write() && !self.is_uncertain {
             // The way back is no shorter for a write that has been turned away before.
-            self.deadline.ms_since(self.began) / 4
+            u64::from(self.deadline.left_ms(self.began) / 4)
         } else {
             u64::from(left_ms / 4)
         };
@@ -330,7 +330,7 @@ impl Submission {
         client: &mut LogClient,
         again: Option<Mono>,
     ) {
-        let due = again.map_or(self.deadline, |again| again.min(self.deadline));
+        let due = self.deadline.wake(again);
         client.timers.set(self.id, &mut self.alarm, Some(due), cx.now.mono);
         client.wait(self);
     }
@@ -367,7 +367,7 @@ impl Submission {
             }
             Done::Prolonged => {
                 if !std::mem::replace(&mut self.is_prolonged, true) {
-                    self.deadline = self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS);
+                    self.deadline = self.deadline.for_large_script();
                 }
                 self.wait_until(cx, client, None);
             }
@@ -449,7 +449,7 @@ impl Submission {
         if let Some(&(attempt, node, sent)) = self.open.last()
             && attempt + 1 == self.attempts
         {
-            if cx.now.mono < self.deadline && cx.is_busy(Work::Write, node, sent) {
+            if !self.deadline.has_passed(cx.now.mono) && cx.is_busy(Work::Write, node, sent) {
                 return self.wait_until(cx, client, Some(cx.recheck_at()));
             }
             let moves_on = self.open.len() > 1 || self.quorums(cx.view).has_primary;
@@ -463,7 +463,8 @@ impl Submission {
     /// An attempt that is made too late could not be answered, and would leave the outcome unknown.
     fn attempt_in_time(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
         let now = cx.now.mono;
-        if self.deadline.ms_since(now) > BACKOFF_MS && !(self.is_prolonged && self.may_be_applied())
+        if u64::from(self.deadline.left_ms(now)) > BACKOFF_MS
+            && !(self.is_prolonged && self.may_be_applied())
         {
             self.attempt(cx, client);
         } else {
@@ -473,7 +474,7 @@ impl Submission {
 
     /// Waits for the attempts that are open, and makes no other.
     fn stop_attempts(self: Box<Self>, cx: &mut Context<'_>, client: &mut LogClient) {
-        if cx.now.mono < self.deadline && !self.open.is_empty() {
+        if !self.deadline.has_passed(cx.now.mono) && !self.open.is_empty() {
             self.wait_until(cx, client, None);
         } else {
             self.give_up(cx, client);

@@ -1,6 +1,7 @@
 //! Starts a client's request on the consensus log, and acts on the log's answer.
 
 use super::LogClient;
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Known, Op, Outcome, Reply, Request, Settled};
 use crate::hash::PartitionId;
 use crate::limits::PAGE_READ_TIMEOUT_MS;
@@ -12,7 +13,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::consensus::commands::Swept;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
-use crate::shard::protocol::{Origin, Seq, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{Origin, Seq, Ticket};
 use crate::shard::replica::{Duty, Keys};
 use crate::shard::replication::write::local_delete;
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum};
@@ -57,7 +58,7 @@ pub(crate) fn begin(
     (path, begin): (Path, Begin),
 ) -> Result<(), Fault> {
     let (origin, left_ms) = (Origin::Client(ticket), request.left_ms);
-    let deadline = cx.now.mono.plus_ms(left_ms.into());
+    let deadline = Deadline::after(cx.now.mono, left_ms);
     if let Op::Outcome { id, key } = &request.op {
         ask_for_outcome(cx, origin, (*id, key.clone(), left_ms), None);
     } else if path == Path::PlainAfterLog {
@@ -170,7 +171,7 @@ pub(super) fn fail(
 }
 
 fn run_plain(mut plain: Plain, cx: &mut Context<'_>) {
-    plain.request.left_ms = remaining_ms_floor(cx.now.mono, plain.deadline);
+    plain.request.left_ms = plain.deadline.left_ms(cx.now.mono);
     let Plain { ticket, request, begin, .. } = plain;
     let begun =
         if request.left_ms == 0 { Err(Fault::TimedOut) } else { begin(cx, ticket, request) };

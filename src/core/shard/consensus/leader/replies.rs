@@ -205,7 +205,9 @@ impl Replies {
     pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
         let now = env.now();
         for round in &mut self.0 {
-            for pending in round.pending.extract_if(.., |pending| pending.caller.deadline <= now) {
+            for pending in
+                round.pending.extract_if(.., |pending| pending.caller.deadline.has_passed(now))
+            {
                 let result = round
                     .entry
                     .map_or_else(|| Done::Refused(term.too_slow(env)), |_| Done::Unknown);

@@ -19,6 +19,7 @@ use super::quorums::Quorums;
 use super::results::ResultCache;
 use super::timers::Alarm;
 use super::unchanged;
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
@@ -284,7 +285,13 @@ impl ConsensusLog {
             let (Body::Submit { call, .. } | Body::Resubmit { call, .. }) = envelope.body else {
                 return None;
             };
-            let caller = Caller { node, call, arrived, waited_ms: 0, deadline: arrived };
+            let caller = Caller {
+                node,
+                call,
+                arrived,
+                waited_ms: 0,
+                deadline: Deadline::after(arrived, 0_u32),
+            };
             Some((caller, Done::Elsewhere(None)))
         });
         self.leader
@@ -415,7 +422,7 @@ impl Replica {
         match envelope.body {
             Body::Submit { call, left_ms, avoid, job }
             | Body::Resubmit { call, left_ms, avoid, job, .. } => {
-                let deadline = at.plus_ms(left_ms.into());
+                let deadline = Deadline::after(at, left_ms);
                 let caller = Caller { node: from, call, arrived: at, waited_ms, deadline };
                 self.on_submit(env, leader, Waiter::new(caller, job), &avoid);
             }

@@ -6,10 +6,11 @@
 use std::mem;
 
 use crate::api::Request;
+use crate::api::deadline::Deadline;
 use crate::cluster::Phase;
 use crate::limits::PARKED_INPUTS_MAX;
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Origin, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{Origin, Ticket};
 use crate::time::Mono;
 
 /// The requests of one shard that wait for the bootstrap.
@@ -18,7 +19,7 @@ pub(crate) struct Bootstrap {
     /// Whether new requests wait.
     pub(crate) is_awaited: bool,
     /// In arrival order, each with its deadline.
-    waiting: Vec<(Mono, Ticket, Box<Request>)>,
+    waiting: Vec<(Deadline, Ticket, Box<Request>)>,
     /// The earliest of those deadlines.
     pub(crate) deadline: Option<Mono>,
 }
@@ -28,20 +29,21 @@ impl Bootstrap {
         if self.waiting.len() >= PARKED_INPUTS_MAX {
             return cx.fail(Origin::Client(ticket), cx.view.no_cluster());
         }
-        let deadline = cx.now.mono.plus_ms(request.left_ms.into());
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         self.waiting.push((deadline, ticket, request));
-        self.deadline = self.deadline.into_iter().chain([deadline]).min();
+        self.deadline = Some(deadline.wake(self.deadline));
     }
 
     /// Refuses the requests whose time is up.
     pub(crate) fn on_timer(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        if self.deadline.is_none_or(|deadline| deadline > now) {
+        if self.deadline.is_none_or(|at| at > now) {
             return;
         }
         let waiting = &mut self.waiting;
-        let late: Vec<_> = waiting.extract_if(.., |(deadline, ..)| *deadline <= now).collect();
-        self.deadline = waiting.iter().map(|(deadline, ..)| *deadline).min();
+        let late: Vec<_> =
+            waiting.extract_if(.., |(deadline, ..)| deadline.has_passed(now)).collect();
+        self.deadline = waiting.iter().map(|(deadline, ..)| deadline.at()).min();
         for (_, ticket, _) in late {
             cx.fail(Origin::Client(ticket), cx.view.no_cluster());
         }
@@ -52,8 +54,8 @@ impl Bootstrap {
         if cx.view.get().is_none_or(|view| matches!(view.phase, Phase::Unborn(_))) {
             return Vec::new();
         }
-        let resume = |(deadline, ticket, mut request): (Mono, Ticket, Box<Request>)| {
-            request.left_ms = remaining_ms_floor(cx.now.mono, deadline);
+        let resume = |(deadline, ticket, mut request): (Deadline, Ticket, Box<Request>)| {
+            request.left_ms = deadline.left_ms(cx.now.mono);
             (ticket, request)
         };
         mem::take(self).waiting.into_iter().map(resume).collect()

@@ -3,6 +3,7 @@
 
 use super::partitioning::PartitioningOp;
 use super::propagation::PropagationOp;
+use crate::api::deadline::Deadline;
 use crate::api::search::Definition;
 use crate::api::{Capability, Consistency, Fault, Op, Request};
 use crate::cluster::LayoutExt;
@@ -18,7 +19,7 @@ use crate::time::Mono;
 pub(crate) struct DefineOp {
     origin: Origin,
     change: Definition,
-    deadline: Mono,
+    deadline: Deadline,
 }
 
 /// Whether the layout already contains the change; an error if the change is invalid.
@@ -31,7 +32,7 @@ impl Operation for DefineOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.deadline
+        self.deadline.at()
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -84,7 +85,7 @@ impl DefineOp {
         if change.may_close_bucket() {
             return PartitioningOp::begin(cx, origin, change, left_ms);
         }
-        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        let deadline = Deadline::after(cx.now.mono, left_ms);
         if is_defined(cx.view, &change)? {
             PropagationOp::begin(cx, origin, bucket, deadline);
             return Ok(());

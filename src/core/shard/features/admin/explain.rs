@@ -2,6 +2,7 @@
 //!
 //! It needs no quorum: a replica that is unreachable or times out is reported as such.
 
+use crate::api::deadline::Deadline;
 use crate::api::{Cause, Explained, Fault, Holding, Op, Replica, Reply, Request};
 use crate::causality::{NodeId, Object};
 use crate::ordering::OrderBy;
@@ -74,7 +75,7 @@ impl ExplainOp {
         let place = cx.view.place(&key)?;
         let epoch = cx.view.layout().map_or(0, |layout| layout.epoch);
         let (id, partition) = (cx.operations.open(), place.partition);
-        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         let mut replicas = Collector::of_all(place.replica_set.to_vec(), cx.now.mono, deadline);
         replicas.lose_unreachable(cx.view);
         let ask = |call| Message::Explain { call, partition, key: key.clone() };

@@ -17,13 +17,14 @@
 
 use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
 use super::propagation::PropagationOp;
+use crate::api::deadline::Deadline;
 use crate::api::search::{Definition, Step};
 use crate::api::{Fault, Reply};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
-use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
 
@@ -35,7 +36,7 @@ pub(crate) struct PartitioningOp {
     id: OperationId,
     origin: Origin,
     definition: Definition,
-    deadline: Mono,
+    deadline: Deadline,
     /// The layout that `wait` and `confirmed` refer to.
     epoch: u64,
     wait: Wait,
@@ -70,7 +71,7 @@ impl Operation for PartitioningOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        if let Wait::Until(at) = self.wait { at.min(self.deadline) } else { self.deadline }
+        self.deadline.wake(if let Wait::Until(at) = self.wait { Some(at) } else { None })
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -97,7 +98,7 @@ impl PartitioningOp {
             id,
             origin,
             definition,
-            deadline: cx.now.mono.plus_ms(left_ms.into()),
+            deadline: Deadline::after(cx.now.mono, left_ms),
             epoch,
             wait: Wait::Nothing,
             confirmed: 0,
@@ -119,7 +120,7 @@ impl PartitioningOp {
         if self.wait != Wait::Nothing {
             return Some(self);
         }
-        let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
         match self.next(layout) {
             Action::Census => {
                 (self.round, self.wait) = (self.round.wrapping_add(1), Wait::Census);
@@ -194,7 +195,7 @@ impl PartitioningOp {
     }
 
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if cx.now.mono < self.deadline {
+        if !self.deadline.has_passed(cx.now.mono) {
             self.wait = Wait::Nothing;
             return self.advance(cx);
         }

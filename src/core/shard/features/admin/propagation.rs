@@ -5,11 +5,12 @@
 //! change by gossip. Below feature level 3 there is no census, so the reply does not wait.
 
 use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Reply};
 use crate::cluster::LayoutExt;
 use crate::hash::BucketId;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
-use crate::shard::protocol::{Message, Origin, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin};
 use crate::time::Mono;
 
 /// A bucket change that is in this shard's layout, and is waiting to reach the other shards.
@@ -24,14 +25,14 @@ pub(crate) struct PropagationOp {
     asked: usize,
     /// When the next census begins; `None` while one is running.
     retry_at: Option<Mono>,
-    deadline: Mono,
+    deadline: Deadline,
 }
 
 impl Operation for PropagationOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.retry_at.map_or(self.deadline, |at| at.min(self.deadline))
+        self.deadline.wake(self.retry_at)
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -46,9 +47,14 @@ impl Operation for PropagationOp {
 
 impl PropagationOp {
     /// Takes over the reply to a change that the current layout contains.
-    pub(super) fn begin(cx: &mut Context<'_>, origin: Origin, bucket: BucketId, deadline: Mono) {
+    pub(super) fn begin(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        bucket: BucketId,
+        deadline: Deadline,
+    ) {
         let epoch = cx.view.layout().expect("the layout contains the change").epoch;
-        let deadline = deadline.min(cx.now.mono.plus_ms(MEMBER_PATIENCE_MS));
+        let deadline = deadline.min(Deadline::after(cx.now.mono, MEMBER_PATIENCE_MS));
         let id = cx.operations.open();
         let operation = Self { id, origin, bucket, epoch, asked: 0, retry_at: None, deadline };
         cx.start(id, Box::new(operation), Self::on_timer);
@@ -57,7 +63,7 @@ impl PropagationOp {
     /// Starts a census, or replies if the time is up. A shard confirms only the epoch that it has,
     /// so the census asks for the newest one.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
         let Some(layout) = cx
             .view
             .layout()

@@ -8,6 +8,7 @@
 //! The first clocks come from a survey of the nodes, so replicas that agree are never polled.
 
 use super::verify_keys::{Depth, VerifyKeysOp, compared};
+use crate::api::deadline::Deadline;
 use crate::api::{
     Consistency, Fault, Op, Reply, Request, Standing, VERIFIED_MAX, Variation, Verified,
 };
@@ -37,7 +38,7 @@ const REQUESTS_PER_ITEM: usize = REPLICA_SET_MAX;
 pub(crate) struct VerifyClocksOp {
     id: OperationId,
     origin: Origin,
-    deadline: Mono,
+    deadline: Deadline,
     next_check: Mono,
     polls: u8,
     /// The first stage, while it lasts.
@@ -76,7 +77,7 @@ impl Operation for VerifyClocksOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.survey.as_ref().map_or(self.next_check.min(self.deadline), Survey::wake)
+        self.survey.as_ref().map_or(self.next_check.min(self.deadline.at()), Survey::wake)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -119,7 +120,7 @@ impl VerifyClocksOp {
         let Op::Verify { from, limit, keys } = request.op else { unreachable!("it is a VERIFY") };
         let partitions = cx.view.require_layout()?.partitions;
         let origin = Origin::Client(ticket);
-        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         let question = |subject, first: u16, end: u16| Question {
             subject,
             partitions: first.into()..end.into(),
@@ -161,7 +162,7 @@ impl VerifyClocksOp {
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         // Set the target without the replicas that have not answered yet.
         self.set_targets();
-        if cx.now.mono >= self.deadline || self.polls >= POLLS_MAX {
+        if self.deadline.has_passed(cx.now.mono) || self.polls >= POLLS_MAX {
             return self.finish(cx);
         }
         self.next_check = cx.now.mono.plus_ms(POLL_MS);
@@ -220,7 +221,7 @@ impl VerifyClocksOp {
 }
 
 impl PartitionCheck {
-    fn new(cx: &Context<'_>, number: u16, deadline: Mono) -> Option<Self> {
+    fn new(cx: &Context<'_>, number: u16, deadline: Deadline) -> Option<Self> {
         let partition = PartitionId(number);
         let nodes = cx.view.replica_set(partition)?.to_vec();
         let replicas = Collector::of_all(nodes, cx.now.mono, deadline);

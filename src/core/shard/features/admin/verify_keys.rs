@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::contents::{self, Version};
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Compared, Fault, Holding, Reply, Standing, Verified};
 use crate::causality::{Dot, Object, has_expired};
 use crate::cluster::LayoutExt;
@@ -118,7 +119,7 @@ impl VerifyKeysOp {
         cx: &mut Context<'_>,
         anti_entropy: &AntiEntropy,
         origin: Origin,
-        deadline: Mono,
+        deadline: Deadline,
         depth: Depth,
         from: PartitionId,
     ) -> Result<(), Fault> {
@@ -201,7 +202,7 @@ impl VerifyKeysOp {
 
     /// Starts the recheck, or times out silent replicas.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if self.stage == Stage::Settling && cx.now.mono < self.lists.deadline() {
+        if self.stage == Stage::Settling && !self.lists.deadline().has_passed(cx.now.mono) {
             return self.ask(cx);
         }
         for replica in 0..self.lists.len() {

@@ -14,6 +14,7 @@ use super::share;
 use super::summary::Summary;
 use super::watchers::RENEWAL_MS;
 use crate::api::changes::ChangeBatch;
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Changes, Fault, Reply};
 use crate::causality::{Entry, NodeId, NodeTag};
 use crate::cluster::{ClusterId, LayoutExt};
@@ -24,7 +25,7 @@ use crate::shard::calls::{
     Context, Event, Next, Operation, OperationId, Operations, Patience, Responder, order,
 };
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Progress, Refusal, Start};
-use crate::shard::protocol::{Message, Origin, Seq, Ticket, remaining_ms_ceil, unavailable};
+use crate::shard::protocol::{Message, Origin, Seq, Ticket, unavailable};
 use crate::time::Mono;
 
 /// The least time between two rounds of a consumer that has caught up and is willing to wait, in
@@ -80,7 +81,7 @@ impl Operation for ChangesOp {
     fn wake(&self) -> Mono {
         match self.sleeps_until {
             Some(until) => until.min(self.waits_until),
-            None => self.next_ask.min(self.deadline()),
+            None => self.next_ask.min(self.deadline().at()),
         }
     }
 
@@ -155,8 +156,8 @@ impl ChangesOp {
     }
 
     /// The end of the current round.
-    fn deadline(&self) -> Mono {
-        self.began.plus_ms(self.timeout_ms.into())
+    fn deadline(&self) -> Deadline {
+        Deadline::after(self.began, self.timeout_ms)
     }
 
     fn on_message(
@@ -195,7 +196,7 @@ impl ChangesOp {
             self.round = self.round.wrapping_add(1);
             announce(cx, journal, self.lanes.iter().any(|lane| lane.position.is_none()));
         }
-        if now < self.deadline() && self.ask(cx) {
+        if !self.deadline().has_passed(now) && self.ask(cx) {
             return Some(self);
         }
         self.end_round(cx)
@@ -240,7 +241,7 @@ impl ChangesOp {
                 filter: self.request.filter.clone(),
                 limit: share(self.request.limit, partitions.len(), self.lanes.len()),
                 waits: now < self.waits_until,
-                left_ms: remaining_ms_ceil(now, self.deadline()),
+                left_ms: self.deadline().left_ms_ceil(now),
                 partitions,
             };
             self.next_ask = self.next_ask.max(Patience::Page(node).ends(cx));

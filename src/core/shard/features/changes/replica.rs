@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::journal::{Change, Entries, Journal};
 use super::keep_journal;
+use crate::api::deadline::Deadline;
 use crate::api::{Read, Scan, is_split};
 use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
@@ -42,7 +43,7 @@ pub(crate) struct PollOp {
     id: OperationId,
     asker: NodeId,
     poll: Poll,
-    deadline: Mono,
+    deadline: Deadline,
     /// The partitions that the poll serves, and the answers for the others.
     served: BTreeMap<PartitionId, Served>,
     declined: Vec<(PartitionId, Result<Progress, Refusal>)>,
@@ -94,7 +95,7 @@ impl Operation for PollOp {
     type Owner = Journal;
 
     fn wake(&self) -> Mono {
-        self.deadline
+        self.deadline.at()
     }
 
     fn step(
@@ -140,7 +141,7 @@ impl PollOp {
             id: cx.operations.open(),
             asker,
             // Half of the time is left for the answer to become durable and arrive.
-            deadline: cx.now.mono.plus_ms(u64::from(poll.left_ms / 2)),
+            deadline: Deadline::after(cx.now.mono, poll.left_ms / 2),
             served,
             declined,
             end,
@@ -201,7 +202,7 @@ impl PollOp {
         if self.awaited == 0 && !std::mem::replace(&mut self.has_asked_pages, true) {
             self.ask_pages(cx);
         }
-        if self.awaited > 0 && cx.now.mono < self.deadline {
+        if self.awaited > 0 && !self.deadline.has_passed(cx.now.mono) {
             return Some(self);
         }
         self.finish(cx, journal);

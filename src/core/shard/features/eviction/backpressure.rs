@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use crate::api::deadline::Deadline;
 use crate::api::{Command, Op, Request};
 use crate::limits::{EVICTION_HELD_WRITES_MAX, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
@@ -40,8 +41,7 @@ impl HeldWrites {
 
     pub(super) fn release(&mut self, now: Mono) -> Option<(Ticket, Box<Request>)> {
         let (since, ticket, mut request) = self.0.pop_front()?;
-        let waited_ms = u32::try_from(now.ms_since(since)).unwrap_or(u32::MAX);
-        request.left_ms = request.left_ms.saturating_sub(waited_ms);
+        request.left_ms = Deadline::after(since, request.left_ms).left_ms_ceil(now);
         Some((ticket, request))
     }
 }

@@ -298,8 +298,7 @@ fn delete(
     level: Consistency,
 ) -> (CallId, u32) {
     let partition = cx.view.place(&key).expect("its level came from the layout").partition;
-    let (id, left_ms) =
-        (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
+    let (id, left_ms) = (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
     let call = cx.operations.call(id, 0);
     let op = Op::Delete { key, context: WriteContext::Known };
     let is_alone = planted(ExtraBug::EvictionAsksOneReplica);

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::api::deadline::Deadline;
 use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
 use crate::api::{Capability, Command, Fault, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
@@ -20,7 +21,7 @@ use crate::redis::{Evaluated, Value, blocking};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operations, log_requests};
 use crate::shard::features::SpanningOp;
 use crate::shard::protocol::consensus::Registration;
-use crate::shard::protocol::{Message, Origin, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{Message, Origin, Ticket};
 use crate::time::Mono;
 
 /// The request index of the attempts, which are made one at a time.
@@ -46,7 +47,7 @@ pub(crate) struct BlockingOp {
     /// Whether an earlier attempt has found nothing.
     has_waited: bool,
     is_woken: bool,
-    deadline: Mono,
+    deadline: Deadline,
     /// Set once all parts have been tried: when the wait ends by itself.
     waits_until: Option<Mono>,
 }
@@ -101,7 +102,7 @@ impl BlockingOp {
         let operation = Box::new(Self {
             id,
             origin,
-            deadline: cx.now.mono.plus_ms(request.left_ms.into()),
+            deadline: Deadline::after(cx.now.mono, request.left_ms),
             request,
             statement: transaction.statements.remove(0),
             is_split: parts.len() > 1,
@@ -137,7 +138,7 @@ impl BlockingOp {
             self.is_woken = true;
             return Some(self);
         }
-        let value = if cx.now.mono >= self.timeout() {
+        let value = if self.timeout().has_passed(cx.now.mono) {
             Value::NullArray
         } else {
             let began = Some((self.began.0.0, self.began.1));
@@ -153,11 +154,11 @@ impl BlockingOp {
             return self.pause(cx, pause_ms);
         };
         let origin = cx.origin_of(self.id, ATTEMPT);
-        let left_ms = remaining_ms_floor(now, self.deadline);
+        let left_ms = self.deadline.left_ms(now);
         let registration = Registration {
             call: cx.operations.call(self.id, WAKE_UP),
             since: self.began.1,
-            lease_ms: left_ms.min(remaining_ms_floor(now, self.timeout())),
+            lease_ms: left_ms.min(self.timeout().left_ms(now)),
             tokens,
             is_reader,
             is_ordered,
@@ -166,7 +167,7 @@ impl BlockingOp {
         let spans = cx.view.supports(Capability::SpanningTransactions)
             && cx.view.layout().is_some_and(|it| transaction.spans(it.partitions));
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
-        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false));
+        let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
         let request = Request { op, left_ms, ..self.request.clone() };
         if spans {
             SpanningOp::begin(cx, origin, request, Vec::new(), Some(registration));
@@ -181,23 +182,25 @@ impl BlockingOp {
     /// A client that is waiting already sits out an election or a moment of overload.
     fn on_fault(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
-        if self.has_waited && is_passing && cx.now.mono < self.timeout() {
+        if self.has_waited && is_passing && !self.timeout().has_passed(cx.now.mono) {
             return self.pause(cx, RETRY_MS);
         }
         cx.abort(self.origin, fault)
     }
 
     fn pause(mut self: Box<Self>, cx: &mut Context<'_>, ms: u64) -> Next<Self> {
-        let until = cx.now.mono.plus_ms(ms).min(self.deadline).min(self.timeout());
+        let until = cx.now.mono.plus_ms(ms).min(self.deadline.min(self.timeout()).at());
         self.waits_until = Some(until);
         if until <= cx.now.mono { self.on_wake_up(cx) } else { Some(self) }
     }
 
     /// When the client stops waiting.
-    fn timeout(&self) -> Mono {
-        let timeout_us =
-            if self.timeout_ms == 0 { u64::MAX } else { self.timeout_ms.saturating_mul(1_000) };
-        Mono(self.began.0.0.saturating_add(timeout_us))
+    fn timeout(&self) -> Deadline {
+        if self.timeout_ms == 0 {
+            Deadline::NEVER
+        } else {
+            Deadline::after(self.began.0, self.timeout_ms)
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::Redis;
 use super::filter::Filter;
+use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Capability, Command, Fault, Op, Request};
@@ -268,7 +269,7 @@ impl BroadcastOp {
             cx.send(Seq(0), node, Message::Forward { call, partition, request });
         }
         let totals = answer(cx, redis);
-        let shards = Collector::of_all(nodes, cx.now.mono, cx.now.mono.plus_ms(left_ms.into()));
+        let shards = Collector::of_all(nodes, cx.now.mono, Deadline::after(cx.now.mono, left_ms));
         cx.start(id, Box::new(Self { origin, totals, shards }), Self::advance);
         Ok(())
     }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{BroadcastOp, Redis, TransactionOp};
+use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Statement, Transaction};
 use crate::api::{Capability, Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
@@ -22,7 +23,7 @@ use crate::redis::script::function::is_call;
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
+use crate::shard::protocol::{Message, Origin, Seq};
 use crate::time::Mono;
 
 const LEASE_MS: u64 = 500;
@@ -49,7 +50,7 @@ struct FetchOp {
     origin: Origin,
     request: Request,
     transaction: Transaction,
-    deadline: Mono,
+    deadline: Deadline,
     /// The time, the version of the copy and the revocations when the read began.
     asked: (Mono, Vec<u8>, u64),
 }
@@ -90,7 +91,7 @@ pub(super) fn begin(
     if now >= copy.renew_at {
         copy.renew_at = copy.until;
     }
-    let deadline = now.plus_ms(request.left_ms.into());
+    let deadline = Deadline::after(now, request.left_ms);
     let asked = (now, Vec::new(), 0);
     Box::new(FetchOp { origin, request, transaction, deadline, asked }).ask(cx, copy)
 }
@@ -174,7 +175,7 @@ impl FetchOp {
         fetch.statements.push(Statement::new([b"function", FETCH, &copy.version].into_iter()));
         fetch.keys.push(bucket.key(KEY));
         let request = Request::new(Op::Conditional(Box::new(Command::Transaction(fetch))));
-        let (id, left_ms) = (cx.operations.open(), remaining_ms_floor(cx.now.mono, self.deadline));
+        let (id, left_ms) = (cx.operations.open(), self.deadline.left_ms(cx.now.mono));
         log_requests::submit_keyed(cx, cx.origin_of(id, 0), Request { left_ms, ..request })?;
         self.asked = (cx.now.mono, copy.version.clone(), copy.revocations);
         cx.wait(id, Some(self));
@@ -191,7 +192,7 @@ impl FetchOp {
         if let Reply::Fault(fault) = reply {
             return Err(if fault.outcome() == Outcome::Refused { fault } else { Fault::TimedOut });
         }
-        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         match Evaluated::in_reply(&reply).map(|result| &result.value) {
             _ if self.request.left_ms == 0 => return Err(Fault::TimedOut),
             Some(Value::Bulk(stored)) => copy.replace(stored)?,

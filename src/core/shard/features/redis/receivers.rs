@@ -5,18 +5,19 @@ use bytes::Bytes;
 
 use super::functions::own_reply;
 use super::{BroadcastOp, Redis, TransactionOp};
+use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Notice, Scope, Transaction};
 use crate::api::{Fault, Request};
 use crate::redis::Evaluated;
 use crate::shard::calls::{Context, Event, Next, Operation};
-use crate::shard::protocol::{Origin, remaining_ms_floor};
+use crate::shard::protocol::Origin;
 use crate::time::Mono;
 
 #[derive(Debug)]
 pub(super) struct ReceiversOp {
     pub(super) origin: Origin,
     pub(super) request: Request,
-    pub(super) deadline: Mono,
+    pub(super) deadline: Deadline,
     pub(super) transaction: Transaction,
     pub(super) channels: Vec<Bytes>,
 }
@@ -27,7 +28,7 @@ impl ReceiversOp {
         let counts = self.channels.iter().cloned().map(Notice::CountReceivers);
         let all = Broadcast { scope: Scope::Cluster, notices: counts.chain(others).collect() };
         // A silent node must leave time for the script.
-        let left_ms = remaining_ms_floor(cx.now.mono, self.deadline) / 4;
+        let left_ms = self.deadline.left_ms(cx.now.mono) / 4;
         let id = cx.operations.open();
         match BroadcastOp::begin(cx, redis, cx.origin_of(id, 0), &all, left_ms) {
             Ok(()) => cx.wait(id, Some(Box::new(self))),
@@ -47,7 +48,7 @@ impl Operation for ReceiversOp {
     fn step(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis, event: Event) -> Next<Self> {
         let Some(reply) = own_reply(cx, event) else { return Some(self) };
         let Self { origin, mut request, deadline, mut transaction, channels } = *self;
-        request.left_ms = remaining_ms_floor(cx.now.mono, deadline);
+        request.left_ms = deadline.left_ms(cx.now.mono);
         if request.left_ms == 0 {
             return cx.abort(origin, Fault::TimedOut);
         }

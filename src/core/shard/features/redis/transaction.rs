@@ -16,6 +16,7 @@ use rand::RngExt;
 
 use super::blocking::BlockingOp;
 use super::receivers::ReceiversOp;
+use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
@@ -23,7 +24,6 @@ use crate::api::{
 };
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
-use crate::limits::LARGE_SCRIPT_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
@@ -33,7 +33,7 @@ use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
 use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::spanning_keys;
-use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_floor};
+use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::{Deletion, batch, read};
 use crate::shard::view::Demand;
@@ -55,7 +55,7 @@ pub(crate) struct TransactionOp {
     origin: Origin,
     /// The options of the client's request.
     request: Request,
-    deadline: Mono,
+    deadline: Deadline,
     /// Scripts that this shard has seen for the first time.
     notices: Vec<Notice>,
     /// A script, which may be handed back because it needs other partitions or counts subscribers.
@@ -141,12 +141,12 @@ impl Operation for TransactionOp {
 
     fn wake(&self) -> Mono {
         match &self.stage {
-            Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline),
+            Stage::Preparing(preparation) => preparation.resume.unwrap_or(self.deadline.at()),
             // The log answers by its own deadline, which a large script prolongs.
             Stage::Committing(None) => {
-                self.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS + u64::from(GRACE_MS))
+                self.deadline.for_large_script().at().plus_ms(GRACE_MS.into())
             }
-            Stage::Committing(_) | Stage::Merging(_) => self.deadline.plus_ms(GRACE_MS.into()),
+            Stage::Committing(_) | Stage::Merging(_) => self.deadline.at().plus_ms(GRACE_MS.into()),
             // These always answer in time.
             Stage::Recalling(_) | Stage::Spanning | Stage::Publishing(_) => Mono(u64::MAX),
         }
@@ -288,22 +288,15 @@ impl TransactionOp {
     /// Runs the transaction across partitions. A script is expected to use the keys in `guesses`.
     fn span(&mut self, cx: &mut Context<'_>, transaction: Transaction, guesses: Vec<Key>) {
         self.script = transaction.has_script.then(|| transaction.clone());
-        self.renew_deadline(cx);
+        self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
         let request =
             self.request(cx, Op::Conditional(Box::new(Command::Transaction(transaction))));
         SpanningOp::begin(cx, cx.origin_of(self.id, COMMIT), request, guesses, None);
         self.stage = Stage::Spanning;
     }
 
-    /// Across partitions, the default timeout applies to each round.
-    fn renew_deadline(&mut self, cx: &Context<'_>) {
-        if !self.request.is_timeout_chosen {
-            self.deadline = cx.now.mono.plus_ms(self.request.left_ms.into());
-        }
-    }
-
     fn new(cx: &mut Context<'_>, origin: Origin, request: Request, stage: Stage) -> Box<Self> {
-        let (id, deadline) = (cx.operations.open(), cx.now.mono.plus_ms(request.left_ms.into()));
+        let (id, deadline) = (cx.operations.open(), Deadline::after(cx.now.mono, request.left_ms));
         Box::new(Self {
             id,
             origin,
@@ -345,7 +338,7 @@ impl TransactionOp {
                 self.publish(cx, redis, *result)
             }
             (Stage::Spanning, COMMIT, Reply::Evaluated { result, .. }) => {
-                self.renew_deadline(cx);
+                self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
                 self.publish(cx, redis, *result)
             }
             (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
@@ -373,7 +366,7 @@ impl TransactionOp {
     /// script can wait in line for its keys.
     fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
         if matches!(self.stage, Stage::Spanning) {
-            self.renew_deadline(cx);
+            self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
         } else if fault == key_in_use()
             && let Some(script) = self.script.take_if(|it| !it.bucket.is_single_partition())
         {
@@ -400,7 +393,7 @@ impl TransactionOp {
     /// Goes on with a transaction in a convergent bucket.
     fn merge(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
         let Stage::Merging(block) = &mut self.stage else { unreachable!("the caller matched it") };
-        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         let origin_of = |cx: &Context<'_>, index| cx.origin_of(self.id, FIRST_READ + index);
         match block.advance(cx, &self.request, origin_of) {
             Some(Ok(result)) => self.publish(cx, redis, result),
@@ -415,12 +408,12 @@ impl TransactionOp {
         else {
             unreachable!("the caller matched the stage")
         };
-        if remaining_ms_floor(cx.now.mono, self.deadline) == 0 {
+        if self.deadline.left_ms(cx.now.mono) == 0 {
             return cx.abort(self.origin, Fault::TimedOut);
         }
         while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
             let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
-            let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+            let left_ms = self.deadline.left_ms(cx.now.mono);
             let get =
                 Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
             if let Err(fault) = read::begin(cx, cx.origin_of(self.id, FIRST_READ + it.asked), &get)
@@ -536,7 +529,7 @@ impl TransactionOp {
         let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();
         if !notices.is_empty() {
             let broadcast = Broadcast { scope: Scope::Cluster, notices };
-            let left_ms = remaining_ms_floor(cx.now.mono, self.deadline).max(GRACE_MS);
+            let left_ms = self.deadline.left_ms(cx.now.mono).max(GRACE_MS);
             if BroadcastOp::begin(cx, redis, cx.origin_of(self.id, BROADCAST), &broadcast, left_ms)
                 .is_ok()
             {
@@ -549,7 +542,7 @@ impl TransactionOp {
 
     /// A request with the client's options and the remaining timeout.
     fn request(&self, cx: &Context<'_>, op: Op) -> Request {
-        let left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        let left_ms = self.deadline.left_ms(cx.now.mono);
         Request { op, left_ms, ..self.request.clone() }
     }
 }

@@ -17,6 +17,7 @@ use super::freshness::Freshness;
 use super::hits::{Checker, Order};
 use crate::api::collection::paged::Head;
 use crate::api::collection::searchable;
+use crate::api::deadline::Deadline;
 use crate::api::search::fields::Refinement;
 use crate::api::search::{
     Goal, Hits, IndexKind, IndexSettings, Results, SCORE_ONE, Search, Searched, Subject,
@@ -40,7 +41,7 @@ use crate::shard::calls::{
 };
 use crate::shard::features::admin::buckets::DefineOp;
 use crate::shard::protocol::search::Envelope;
-use crate::shard::protocol::{Message, Origin, Seq, Ticket, overloaded, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin, Seq, Ticket, overloaded};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::read;
 use crate::shard::view::{Demand, Path, ShardView};
@@ -103,7 +104,7 @@ impl Operation for SearchOp {
             Phase::Scatter(..) => self.cover.wake(),
             Phase::Local | Phase::Check | Phase::Done(_) => None,
         };
-        due.map_or(self.timing.deadline, |due| due.min(self.timing.deadline))
+        self.timing.deadline.wake(due)
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -142,7 +143,7 @@ impl SearchOp {
         plan.selection.choice = layout.field_choice(search.bucket);
         let (now, timeout_ms) = (cx.now.mono, u64::from(request.left_ms));
         let timing = Timing {
-            deadline: now.plus_ms(timeout_ms),
+            deadline: Deadline::after(now, timeout_ms),
             reply_timeout_ms: Patience::Search { timeout_ms }.ms(cx),
             resend_ms: Patience::SearchClocks { timeout_ms }.ms(cx),
             partial_from: search.allow_partial.then(|| now.plus_ms(timeout_ms / 2)),
@@ -289,7 +290,7 @@ impl SearchOp {
     fn run(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
         let now = cx.now.mono;
         loop {
-            let is_late = now >= self.timing.deadline;
+            let is_late = self.timing.deadline.has_passed(now);
             match &mut self.phase {
                 Phase::Done(_) => return Ok(()),
                 _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
@@ -571,7 +572,7 @@ impl SearchOp {
     }
 
     fn read_timeout_ms(&self, now: Mono) -> u32 {
-        let left_ms = remaining_ms_ceil(now, self.timing.deadline);
+        let left_ms = self.timing.deadline.left_ms_ceil(now);
         // A partial answer needs time to go on after a read has failed.
         if self.search.allow_partial { left_ms.div_ceil(2) } else { left_ms }
     }
@@ -586,7 +587,7 @@ impl SearchOp {
 
     fn ask(&self, cx: &mut Context<'_>, request_index: usize, node: NodeId, request: IndexRequest) {
         let call = cx.operations.call(self.id, request_index);
-        let left_ms = remaining_ms_ceil(cx.now.mono, self.timing.deadline);
+        let left_ms = self.timing.deadline.left_ms_ceil(cx.now.mono);
         cx.send(Seq(0), node, Envelope::Request { call, left_ms, request }.into());
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::api::Fault;
+use crate::api::deadline::Deadline;
 use crate::causality::{NodeId, PartitionClock};
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -24,7 +25,7 @@ const PAUSE_MS_MAX: u64 = 320;
 /// The time limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
-    pub(super) deadline: Mono,
+    pub(super) deadline: Deadline,
     /// How long a node may be silent before another one is asked, in milliseconds.
     pub(super) reply_timeout_ms: u64,
     /// The pause before nodes that have not reported their clocks are asked again.
@@ -170,7 +171,7 @@ impl Cover {
             let Some(late) = self.requests.get(index).filter(|it| it.due <= now) else { continue };
             let replicas = self.untried(cx.view, late.partitions[0]);
             let other = replicas.into_iter().find(|&node| node != late.node);
-            if now.ms_since(sent) < self.timing.deadline.ms_since(now)
+            if self.timing.deadline.is_in_first_half(sent, now)
                 && !self.timing.settles_for_less(now)
                 && cx.is_worth_awaiting(Work::Search, (late.node, sent), other)
             {
@@ -304,7 +305,7 @@ impl Cover {
                 continue;
             }
             if is_late {
-                request.due = self.timing.partial_from.unwrap_or(self.timing.deadline);
+                request.due = self.timing.partial_from.unwrap_or(self.timing.deadline.at());
             }
             self.requests.insert(index, request);
         }
@@ -389,7 +390,7 @@ mod tests {
     fn fails_over(cx: &mut Context<'_>, searches: u64, took_ms: u64) -> bool {
         let (first, mut has_failed_over) = (cx.now.mono, false);
         for began in (0..searches).map(|number| first.plus_ms(10 * number)) {
-            let deadline = began.plus_ms(3_000);
+            let deadline = Deadline::after(began, 3_000_u32);
             let timing =
                 Timing { deadline, reply_timeout_ms: 750, resend_ms: 0, partial_from: None };
             let (mut cover, mut index) = (Cover::new(1, timing, Demand::ONE), 0);

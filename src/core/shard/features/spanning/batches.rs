@@ -4,6 +4,7 @@
 //! of a MULTI that was a batch before the upgrade to feature level 5, because no log knows that
 //! request id.
 
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Reply, Request, RequestId};
 use crate::hash::Key;
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation};
@@ -60,7 +61,7 @@ impl EarlierBatchOp {
         majority.check_reachable(cx.view)?;
         let (operation, now, deny) = (cx.operations.open(), cx.now.mono, false);
         let mut replicas =
-            Collector::of_all(replica_set.to_vec(), now, now.plus_ms(left_ms.into()));
+            Collector::of_all(replica_set.to_vec(), now, Deadline::after(now, left_ms));
         let ask = |call| Message::Outcome { call, partition, key: key.clone(), id, deny, left_ms };
         replicas.lose_unreachable(cx.view);
         replicas.send(cx, (operation, 0), Seq(0), ask);

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
 use crate::api::{Fault, Request};
 use crate::hash::PartitionId;
@@ -24,7 +25,7 @@ use crate::shard::calls::log_requests::{copies_for, submit_step};
 use crate::shard::calls::{Context, OperationId};
 use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
-use crate::shard::protocol::{Copies, byte, remaining_ms_floor};
+use crate::shard::protocol::{Copies, byte};
 use crate::shard::view::{Demand, Quorum};
 use crate::time::Mono;
 
@@ -115,13 +116,9 @@ impl Rounds {
 
     /// The time for a round that begins now, in milliseconds.
     pub(super) fn left_ms(&self, now: Mono) -> u32 {
-        let timeout_ms = u64::from(self.request.left_ms);
-        let deadline = if self.request.is_timeout_chosen {
-            self.began.plus_ms(timeout_ms)
-        } else {
-            now.plus_ms(timeout_ms).plus_ms(self.allowance_ms())
-        };
-        remaining_ms_floor(now, deadline).min(TIMEOUT_MS_MAX)
+        let first = Deadline::after(self.began, self.request.left_ms);
+        let deadline = first.for_next_round(&self.request, now, self.allowance_ms());
+        deadline.left_ms(now).min(TIMEOUT_MS_MAX)
     }
 
     /// Fails if it is too late to go on reading. A round is never cut short, because that could
@@ -239,7 +236,7 @@ impl Rounds {
     pub(super) fn send_unawaited(&self, cx: &mut Context<'_>, partition: PartitionId, step: Step) {
         let patience_ms = u32::try_from(self.patience_ms(cx)).unwrap_or(u32::MAX);
         let step = Step { patience_ms, ..step };
-        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false).max(patience_ms);
+        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS).max(patience_ms);
         let origin = cx.origin_of(self.operation, UNAWAITED);
         submit_step(cx, origin, (partition, left_ms), step, Copies::Any(1));
     }
@@ -311,7 +308,7 @@ impl Rounds {
 
     /// Restarts the timeout for the steps that follow the reply to the client.
     pub(super) fn restart_clock(&mut self, cx: &Context<'_>) {
-        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS, false);
+        let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS);
         (self.began, self.request.left_ms) = (cx.now.mono, left_ms);
         self.request.is_timeout_chosen = false;
     }

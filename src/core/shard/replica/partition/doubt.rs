@@ -14,12 +14,13 @@
 
 use std::sync::Arc;
 
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::limits::SCAN_TIMEOUT_MS;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::consensus::{EntryId, LogEntry};
-use crate::shard::protocol::{Message, PageOf, remaining_ms_floor};
+use crate::shard::protocol::{Message, PageOf};
 use crate::shard::replica::{Duty, Partition};
 use crate::time::Mono;
 
@@ -100,7 +101,7 @@ impl HeldReads {
         let (mut released, current) = (Vec::new(), owned.doubt.entry_id());
         for mut read in std::mem::take(&mut self.0) {
             let timeout_ms = read.message.left_ms().unwrap_or(SCAN_TIMEOUT_MS);
-            let left_ms = remaining_ms_floor(now, read.since.plus_ms(timeout_ms.into()));
+            let left_ms = Deadline::after(read.since, timeout_ms).left_ms(now);
             read.entry = read.entry.or(current);
             let is_same = owned.doubt.is_total || read.entry == current;
             if !is_same || !owned.doubt.holds_up(owned, &read.message) {

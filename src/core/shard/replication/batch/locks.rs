@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::failover;
+use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item};
 use crate::causality::{Entry, NodeId, Object, VersionVector};
 use crate::hash::{Key, PartitionId, Token};
@@ -367,7 +368,7 @@ impl BatchLocks {
     fn wait_for(&mut self, cx: &mut Context<'_>, token: Token, batch: u64, part: Part) {
         self.parts.insert(batch, part);
         // The batch times out sooner and releases the part.
-        let deadline = cx.now.mono.plus_ms(u64::from(2 * TIMEOUT_MS_MAX));
+        let deadline = Deadline::after(cx.now.mono, 2 * TIMEOUT_MS_MAX);
         if cx.queues.parked.park(token, deadline, Waiting::Part { batch }).is_err() {
             self.refuse_part(cx, batch, Nack::Overloaded);
         }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 
 use super::log::{BatchLog, BatchLogs, COORDINATOR_MS_MAX, Deletion};
 use super::{check_duplicates, failover};
+use crate::api::deadline::Deadline;
 use crate::api::{
     Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Outcome, Read, Reply, Request,
     RequestId, WriteContext,
@@ -26,7 +27,7 @@ use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests, order};
-use crate::shard::protocol::{Message, Origin, Seq, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::read;
 use crate::shard::replication::write::forward::ForwardOp;
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, ReplicaSet, ShardView};
@@ -58,7 +59,7 @@ pub(crate) struct LoggedBatchOp {
     context: Bytes,
     parts: Vec<Part>,
     stage: Stage,
-    deadline: Mono,
+    deadline: Deadline,
 }
 
 /// The client of a logged batch.
@@ -197,7 +198,7 @@ impl Operation for LoggedBatchOp {
             Progress::Again(at) => Some(at),
             Progress::Asked | Progress::Done => None,
         });
-        again.min().unwrap_or(self.deadline).min(self.deadline)
+        self.deadline.wake(again.min())
     }
 
     fn step(
@@ -236,7 +237,7 @@ impl LoggedBatchOp {
         let is_local = Demand::of_write(&request).is_local();
         let request_id = request.request_id.unwrap_or_else(|| draw_id(cx, is_local));
         let left_ms = request.left_ms.min(COORDINATOR_MS_MAX);
-        let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+        let deadline = Deadline::after(cx.now.mono, left_ms);
         let mut request = Request { request_id: Some(request_id), left_ms, ..request };
         let Op::Batch { items, .. } = &mut request.op else {
             unreachable!("the caller matched a batch")
@@ -277,9 +278,9 @@ impl LoggedBatchOp {
     /// Replays a batch whose log is stored here, unless it turns out to be complete.
     pub(super) fn replay(cx: &mut Context<'_>, batch_logs: &mut BatchLogs, log: Key) {
         let id = cx.operations.open();
-        let deadline = cx.now.mono.plus_ms(u64::from(REPLAY_MS));
+        let deadline = Deadline::after(cx.now.mono, REPLAY_MS);
         // Schedule another replay in case this one fails. Success deletes the log and its timer.
-        batch_logs.set(log.clone(), deadline.plus_ms(REPLAY_PAUSE_MS));
+        batch_logs.set(log.clone(), deadline.at().plus_ms(REPLAY_PAUSE_MS));
         let (stage, context, parts) = (Stage::ReadingLog, Bytes::new(), Vec::new());
         let operation =
             Self { id, client: None, log: log.clone(), context, parts, stage, deadline };
@@ -309,7 +310,7 @@ impl LoggedBatchOp {
         request_index: usize,
         reply: Reply,
     ) -> Next<Self> {
-        if cx.now.mono >= self.deadline {
+        if self.deadline.has_passed(cx.now.mono) {
             // This node was paused, and another may be replaying the batch by now.
             return self.on_timer(cx);
         }
@@ -368,7 +369,7 @@ impl LoggedBatchOp {
     /// Retries the sub-requests that are due, or gives up at the deadline.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.now.mono;
-        if now >= self.deadline {
+        if self.deadline.has_passed(now) {
             sometimes!("a logged batch was unknown at its deadline", self.client.is_some());
             let fault = self
                 .unknown("it is in the batch log and will be applied, but did not finish in time");
@@ -453,7 +454,7 @@ impl LoggedBatchOp {
         if part.request.request_id.is_some() {
             part.request.attempt = Attempt::Again;
         }
-        request.left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+        request.left_ms = self.deadline.left_ms_ceil(cx.now.mono);
         self.ask(cx, FIRST_PART + index, place, request);
     }
 
@@ -496,7 +497,7 @@ impl LoggedBatchOp {
 
     /// Builds a quorum request on the log with the remaining timeout.
     fn log_request(&self, cx: &Context<'_>, op: Op) -> Request {
-        let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
         BatchLog::demand(cx.view, &self.log).applied_to(Request { left_ms, ..Request::new(op) })
     }
 

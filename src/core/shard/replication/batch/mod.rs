@@ -25,6 +25,7 @@ use super::key_events::of_batch_item;
 use super::write::forward::ForwardOp;
 use super::write::may_succeed_elsewhere;
 use super::{key_events, relay};
+use crate::api::deadline::Deadline;
 use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId};
 use crate::causality::{Dot, NodeId};
 use crate::cluster::LayoutRingExt;
@@ -35,7 +36,7 @@ use crate::shard::calls::{
     Collector, Context, Event, Next, Operation, OperationId, Responder, order,
 };
 use crate::shard::protocol::{
-    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded, remaining_ms_ceil,
+    CallId, HoldWork, Message, Nack, Origin, ReplicaItem, Seq, overloaded,
 };
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet, ShardView};
 use crate::time::Mono;
@@ -51,7 +52,7 @@ pub(crate) struct BatchOp {
     goal: Goal,
     /// Bytes of its keys and values.
     bytes: usize,
-    deadline: Mono,
+    deadline: Deadline,
     /// The shards that take part, in ascending order.
     parts: Vec<Part>,
     stage: Stage,
@@ -379,7 +380,7 @@ fn begin_locking(
     parts: Vec<Part>,
 ) {
     let id = cx.operations.open();
-    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let deadline = Deadline::after(cx.now.mono, left_ms);
     let stage = reads.map_or(Stage::Locking { last: 0 }, Stage::Reading);
     let mut operation = BatchOp { id, goal, bytes, deadline, parts, stage, locked_parts: 0 };
     operation.start(cx);
@@ -392,7 +393,7 @@ impl Operation for BatchOp {
     fn wake(&self) -> Mono {
         let is_answered = matches!(&self.goal, Goal::Write(writing) if writing.origin.is_none());
         // No timer is needed: the shards will finish their writes whenever the disk does.
-        if is_answered { Mono(u64::MAX) } else { self.deadline }
+        if is_answered { Mono(u64::MAX) } else { self.deadline.at() }
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -482,7 +483,7 @@ impl BatchOp {
                 let is_locked = self.locked_parts > 0;
                 cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::LOCKED));
                 (self.stage, self.bytes) = (Stage::Held, 0);
-                let has_timed_out = self.deadline == Mono(u64::MAX);
+                let has_timed_out = self.deadline == Deadline::NEVER;
                 (is_locked && !has_timed_out).then_some(self)
             }
             Goal::Write(_) => self.replicate(cx, items),
@@ -517,7 +518,7 @@ impl BatchOp {
                 return self.refuse(cx, fault);
             }
             // At the deadline the timer refuses the batch.
-            if cx.now.mono < self.deadline {
+            if !self.deadline.has_passed(cx.now.mono) {
                 self.start(cx);
             }
             return Some(self);
@@ -545,7 +546,7 @@ impl BatchOp {
             Stage::Applying { .. } => {
                 sometimes!("a batch timed out before it was durable");
                 self.answer_unknown(cx, "the coordinator has not yet made it durable");
-                self.deadline = Mono(u64::MAX);
+                self.deadline = Deadline::NEVER;
                 Some(self)
             }
             Stage::Replicating { ref replicas } => {
@@ -611,7 +612,7 @@ impl BatchOp {
         {
             sometimes!("a batch that was refused locally was forwarded");
             let (place, mut request, nodes) = *elsewhere;
-            request.left_ms = remaining_ms_ceil(cx.now.mono, self.deadline);
+            request.left_ms = self.deadline.left_ms_ceil(cx.now.mono);
             ForwardOp::begin(cx, origin, place, Box::new(request), 1, nodes);
             return None;
         }
@@ -645,7 +646,7 @@ impl BatchOp {
         replicas.dedup();
         replicas.retain(|&node| !cx.view.is_me(node));
         // Replicate even if the client has already been told that the outcome is unknown.
-        let left_ms = remaining_ms_ceil(cx.now.mono, self.deadline).max(1);
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono).max(1);
         let relayed = if writing.consistency.is_local() {
             relay::send_batch(cx, left_ms, &items)
         } else {

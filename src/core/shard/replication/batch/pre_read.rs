@@ -11,16 +11,15 @@
 //! read fails.
 
 use super::failover;
+use crate::api::deadline::Deadline;
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
 use crate::causality::Actor;
 use crate::hash::Key;
-use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::planted::{Bug, planted};
 use crate::shard::calls::Context;
-use crate::shard::protocol::{CallId, Nack, Origin, remaining_ms_floor};
+use crate::shard::protocol::{CallId, Nack, Origin};
 use crate::shard::replication::write::pre_read;
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
-use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
 const WINDOW: usize = 128;
@@ -32,7 +31,7 @@ pub(super) struct PreReads {
     left: Vec<(Key, Option<Actor>)>,
     in_flight: usize,
     /// When the batch goes ahead without the remaining reads.
-    until: Mono,
+    deadline: Deadline,
     /// The id of the batch, if it may be a retry.
     request_id: Option<RequestId>,
     /// Whom each read asks.
@@ -70,14 +69,8 @@ impl PreReads {
         let left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
         let replica_set = cx.view.place(&left.first()?.0).ok()?.replica_set;
 
-        // A batch that cannot be acknowledged without a majority gains nothing by giving up early.
-        let reply_timeout_ms =
-            if Quorum::of_write(cx.view, request, &replica_set).ok()?.is_majority() {
-                request.left_ms
-            } else {
-                request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS)
-            };
-        let until = cx.now.mono.plus_ms(u64::from(reply_timeout_ms));
+        let needs_majority = Quorum::of_write(cx.view, request, &replica_set).ok()?.is_majority();
+        let deadline = Deadline::after(cx.now.mono, request.pre_read_ms(needs_majority));
         let (_, replica_sets) = super::common_replicas(cx.view, request).ok()?;
         let (request_id, consistency) = (request.request_id, Demand::of_write(request));
         let majority = pre_read::majority_for(request);
@@ -86,7 +79,7 @@ impl PreReads {
         let reads = Self {
             left,
             in_flight: 0,
-            until,
+            deadline,
             request_id,
             majority,
             consistency,
@@ -113,7 +106,7 @@ impl PreReads {
     /// Starts more reads, which report to `call`. Returns whether all are over.
     pub(super) fn advance(&mut self, cx: &mut Context<'_>, call: CallId) -> bool {
         let node = cx.view.me().expect("a shard that leads a batch knows its node");
-        let left_ms = remaining_ms_floor(cx.now.mono, self.until);
+        let left_ms = self.deadline.left_ms(cx.now.mono);
         while left_ms > 0
             && self.in_flight < WINDOW
             && let Some((key, name)) = self.left.pop()

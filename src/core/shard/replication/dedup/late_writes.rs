@@ -7,6 +7,7 @@
 //! other replicas whether one of them has already applied it.
 
 use super::outcome::OutcomeOp;
+use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::{Fault, Request};
 use crate::causality::{NodeId, Object};
@@ -14,7 +15,7 @@ use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::shard::calls::latency::TIMEOUT_MS_MIN;
 use crate::shard::calls::{Context, order};
-use crate::shard::protocol::{Origin, remaining_ms_floor, unavailable};
+use crate::shard::protocol::{Origin, unavailable};
 use crate::shard::replica::requests::tracked_id;
 use crate::shard::replication::write::forward::ForwardOp;
 use crate::shard::replication::write::pre_read::Asked;
@@ -34,7 +35,7 @@ pub(crate) struct LateWrite {
     pub(super) place: KeyPlacement,
     pub(super) request: Box<Request>,
     asked: Mono,
-    deadline: Mono,
+    deadline: Deadline,
     /// Whether the other replicas are asked to fence the write's id, as the retry of a convergent
     /// write needs.
     pub(super) fences: bool,
@@ -66,7 +67,7 @@ pub(crate) fn check_other_replicas(
     request: &Request,
 ) -> Admission {
     let asked = cx.now.mono;
-    let deadline = asked.plus_ms(u64::from(request.left_ms));
+    let deadline = Deadline::after(asked, request.left_ms);
     let is_convergent = convergent::is_retry(request);
     if !is_convergent {
         cx.queues.block_clients(origin, parts(&request.op).0.token);
@@ -155,8 +156,9 @@ impl LateWrite {
     ) {
         let (now, needed) = (cx.now.mono, answers_needed(cx.view, &self.request, &self.place));
         // After such a long wait, the responses are as stale as the write was.
-        let is_old = now >= self.deadline || now.ms_since(self.asked) >= u64::from(LATE_MS);
-        self.request.left_ms = remaining_ms_floor(now, self.deadline);
+        let is_old =
+            self.deadline.has_passed(now) || now.ms_since(self.asked) >= u64::from(LATE_MS);
+        self.request.left_ms = self.deadline.left_ms(now);
         let routing = Routing { origin, place: self.place };
         if convergent::is_retry(&self.request) {
             return self.settle_convergent(cx, routing, is_done, answered);

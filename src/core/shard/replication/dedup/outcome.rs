@@ -7,6 +7,7 @@
 //! that reaches these replicas later, so the answer is "unknown".
 
 use super::late_writes::LateWrite;
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
 use crate::cluster::LayoutRingExt;
@@ -16,7 +17,7 @@ use crate::shard::calls::{
     CallState, Collector, Context, Event, Fetch, Next, Operation, Patience, Waiting, fetch,
     log_requests,
 };
-use crate::shard::protocol::{Message, Origin, Recollection, Seq, Ticket, remaining_ms_floor};
+use crate::shard::protocol::{Message, Origin, Recollection, Seq, Ticket};
 use crate::shard::replica::{Condition, Duty, FencedRequest, Records};
 use crate::shard::replication::write::parts;
 use crate::shard::view::{KeyPlacement, ShardView};
@@ -156,7 +157,7 @@ impl OutcomeOp {
             && replica_set.iter().all(|&node| cx.view.reaches(node));
         let (origin, now) = (Origin::Client(ticket), cx.now.mono);
         let replicas =
-            Collector::of_all(replica_set.to_vec(), now, now.plus_ms(request.left_ms.into()));
+            Collector::of_all(replica_set.to_vec(), now, Deadline::after(now, request.left_ms));
         Self { origin, partition, key, request_id, denies, late: None, replicas }.ask(cx);
         Ok(())
     }
@@ -165,7 +166,7 @@ impl OutcomeOp {
     pub(super) fn begin_for_late_write(cx: &mut Context<'_>, origin: Origin, late: LateWrite) {
         let (others, now) = (late.others(cx.view), cx.now.mono);
         let left_ms = Patience::AllOf(&others).limit(cx, late.request.left_ms);
-        let replicas = Collector::of_all(others, now, now.plus_ms(left_ms.into()));
+        let replicas = Collector::of_all(others, now, Deadline::after(now, left_ms));
         let key = parts(&late.request.op).0.clone();
         let request_id = late.request.request_id.expect("a late write has an id");
         let (partition, denies) = (late.place.partition, late.fences);
@@ -205,7 +206,7 @@ impl OutcomeOp {
             let detail = unknown_reason(cx.view, &self.replicas, denies);
             Settled { known: Known::Unknown, detail }
         };
-        let left_ms = remaining_ms_floor(cx.now.mono, self.replicas.deadline());
+        let left_ms = self.replicas.deadline().left_ms(cx.now.mono);
         log_requests::ask_for_outcome(cx, self.origin, (id, key, left_ms), Some(settled));
         None
     }

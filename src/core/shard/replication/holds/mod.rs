@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use crate::api::Cause;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
 use crate::limits::SCAN_TIMEOUT_MS;
@@ -29,7 +30,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::held::{Held, HeldRequest, Wait, Waits};
 use crate::shard::calls::{Context, refuse_message};
-use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq, remaining_ms_floor};
+use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq};
 use crate::shard::replica::{Duty, Keys, Partition};
 pub(crate) use acks::LockedReplicas;
 
@@ -107,7 +108,7 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
     for mut held in mem::take(&mut cx.held.queue) {
         let is_owned = held.advance(cx.partitions, now);
         match held.request {
-            _ if now >= held.until => {}
+            _ if held.deadline.has_passed(now) => {}
             HeldRequest::Read(read) if !is_owned => {
                 refuse_message(cx, held.from, &read, Nack::NotOwner);
             }
@@ -118,7 +119,7 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
                 cx.ack(put.max(cx.partitions.newest), held.from, call, None);
             }
             HeldRequest::Read(mut read) => {
-                read.set_left_ms(remaining_ms_floor(now, held.until));
+                read.set_left_ms(held.deadline.left_ms(now));
                 reads.push((held.from, *read));
             }
         }
@@ -167,8 +168,8 @@ pub(crate) fn postpones(cx: &mut Context<'_>, partition: PartitionId, keys: Keys
 fn hold(cx: &mut Context<'_>, from: NodeId, request: HeldRequest, waits: Waits, left_ms: u32) {
     let since = cx.now.mono;
     if cx.held.queue.len() < HELD_MAX {
-        let until = since.plus_ms(left_ms.into());
-        cx.held.queue.push(Held { from, request, waits, since, until });
+        let deadline = Deadline::after(since, left_ms);
+        cx.held.queue.push(Held { from, request, waits, since, deadline });
         cx.held.deadline.get_or_insert(since.plus_ms(POLL_MS));
     } else if let HeldRequest::Read(read) = request {
         refuse_message(cx, from, &read, Nack::Overloaded);

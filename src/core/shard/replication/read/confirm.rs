@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::Completed;
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Fault, Request};
 use crate::causality::{NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
@@ -14,9 +15,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
 use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
-use crate::shard::protocol::{
-    CallId, Message, Origin, ReadAnswer, Seq, Ticket, remaining_ms_floor,
-};
+use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, Ticket};
 use crate::shard::replica::{Duty, Keys};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, Local};
@@ -38,7 +37,7 @@ struct Read {
     ticket: Ticket,
     request: Box<Request>,
     place: KeyPlacement,
-    deadline: Mono,
+    deadline: Deadline,
 }
 
 /// The reads that one shard of another node is asked to confirm.
@@ -76,7 +75,7 @@ impl SharedReads {
         {
             return super::begin_at(cx, origin, &place, &request, None);
         }
-        let deadline = cx.now.mono.plus_ms(request.left_ms.into());
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         self.queued.push(Read { ticket, request, place, deadline });
         Ok(())
     }
@@ -198,7 +197,7 @@ impl Read {
     /// Starts this read as an ordinary one. The replica that was `late` is asked last.
     fn begin_alone(mut self, cx: &mut Context<'_>, late: Option<NodeId>) {
         let origin = Origin::Client(self.ticket);
-        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         let begun = cx.view.place(self.key()).and_then(|place| {
             super::begin_avoiding(cx, origin, (&place, late), &self.request, None)
         });

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use super::occupancy::OccupancyOp;
 use super::partition_query::PartitionQuery;
 use super::survey::{Question, Survey};
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Op, Reply, Request, Variation};
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId};
@@ -39,7 +40,7 @@ pub(crate) struct CountOp {
     bucket: BucketId,
     consistency: Demand,
     is_upper_bound: bool,
-    deadline: Mono,
+    deadline: Deadline,
     /// One timer for all partitions, so that a reply takes constant time.
     overdue_at: Mono,
     silent: Stragglers,
@@ -76,7 +77,7 @@ impl Operation for CountOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        self.survey.as_ref().map_or(self.overdue_at.min(self.deadline), Survey::wake)
+        self.survey.as_ref().map_or(self.overdue_at.min(self.deadline.at()), Survey::wake)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -99,7 +100,7 @@ impl Operation for CountOp {
                 return self.advance_partitions(cx, vec![partition]);
             }
             Event::Answer(..) => return Some(self),
-            Event::Timer if cx.now.mono >= self.deadline => {
+            Event::Timer if self.deadline.has_passed(cx.now.mono) => {
                 return cx.abort(self.origin, Fault::TimedOut);
             }
             Event::Timer => {
@@ -140,7 +141,7 @@ impl CountOp {
         cx.view.require_layout()?;
         let partitions = cx.view.partitions_of(bucket);
         let (origin, demand) = (Origin::Client(ticket), Demand::of_read(request));
-        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         let question =
             Question { subject: Subject::Bucket(bucket), partitions: partitions.clone(), demand };
         if request.variation == Some(Variation::Occupied) {

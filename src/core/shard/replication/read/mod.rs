@@ -28,6 +28,7 @@ use super::serve::{self, Local, OUTLINE_ONLY, digest};
 use super::write::pre_read::PendingWrite;
 use crate::api::collection::Kind;
 use crate::api::convergent::entries;
+use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{Fault, Read, Reply, Request};
 use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
@@ -94,7 +95,7 @@ struct Completed<'k> {
     origin: Origin,
     key: &'k Key,
     place: &'k KeyPlacement,
-    deadline: Mono,
+    deadline: Deadline,
     depends_on: Seq,
     /// Whether the client wants the context token.
     context: bool,
@@ -149,7 +150,7 @@ fn begin_avoiding(
     let session = request.session.as_ref().filter(|_| pending_write.is_none());
     let session = session.map(|session| Box::new(session.seen.clone()));
     cx.latency.earn_hedge();
-    let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+    let deadline = Deadline::after(cx.now.mono, request.left_ms);
     let (context, wants_context) = (request.context, request.context || pending_write.is_some());
     let full_up_to = outline::wanted_bytes(cx.view, request);
     let owned = cx.partitions.owned(place.partition);

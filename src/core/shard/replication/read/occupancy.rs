@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::survey::{Question, Survey};
 use crate::api::Reply;
+use crate::api::deadline::Deadline;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, Stragglers};
 use crate::shard::protocol::{Origin, Seq};
@@ -44,7 +45,12 @@ impl Operation for OccupancyOp {
 }
 
 impl OccupancyOp {
-    pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, question: Question, deadline: Mono) {
+    pub(crate) fn begin(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        question: Question,
+        deadline: Deadline,
+    ) {
         let (id, partitions) = (cx.operations.open(), question.partitions.clone());
         match Survey::begin(cx, id, question, deadline) {
             Some(survey) => cx.wait(id, Some(Box::new(Self { origin, partitions, survey }))),

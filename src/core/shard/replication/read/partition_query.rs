@@ -1,12 +1,12 @@
 //! The part of a scan or a count that concerns one partition.
 
 use crate::api::Fault;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::shard::calls::{CallState, Collector, Context, Patience, Responder, Stragglers, Work};
 use crate::shard::protocol::{Message, Seq};
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
-use crate::time::Mono;
 
 /// A question to a quorum of one partition's replicas.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl<A> PartitionQuery<A> {
         number: u32,
         demand: Demand,
         silent: &Stragglers,
-        deadline: Mono,
+        deadline: Deadline,
     ) -> Result<Self, Fault> {
         let partition =
             PartitionId(number.try_into().expect("there are at most 16,384 partitions"));

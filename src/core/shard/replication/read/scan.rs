@@ -20,6 +20,7 @@ use bytes::Bytes;
 
 use super::partition_query::PartitionQuery;
 use super::survey::{Question, Survey};
+use crate::api::deadline::Deadline;
 use crate::api::shown::shown;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
@@ -31,7 +32,7 @@ use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
 use crate::shard::protocol::survey::Subject;
-use crate::shard::protocol::{Message, Origin, PageOf, Ticket, remaining_ms_ceil};
+use crate::shard::protocol::{Message, Origin, PageOf, Ticket};
 use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
 
@@ -56,9 +57,9 @@ pub(crate) struct ScanOp {
     shows_siblings: bool,
     consistency: Demand,
     limit: usize,
-    deadline: Mono,
+    deadline: Deadline,
     /// When a page that has made progress ends. By default it takes no longer than any other read.
-    partial_deadline: Mono,
+    partial_deadline: Deadline,
     silent: Stragglers,
     /// The first stage, while it lasts.
     survey: Option<Survey>,
@@ -192,7 +193,7 @@ impl ScanOp {
         scan.values &= request.variation != Some(Variation::WithoutValues)
             || cx.view.is_convergent(scan.bucket);
         let partial_ms = if request.left_ms == SCAN_TIMEOUT_MS && !request.is_timeout_chosen {
-            cx.latency.request_timeout_ms(READ_TIMEOUT_MS, false)
+            cx.latency.request_timeout_ms(READ_TIMEOUT_MS)
         } else {
             request.left_ms
         };
@@ -204,8 +205,8 @@ impl ScanOp {
             lists_expired: request.variation == Some(Variation::WithExpired) && !conflicts,
             consistency,
             limit,
-            deadline: cx.now.mono.plus_ms(u64::from(request.left_ms)),
-            partial_deadline: cx.now.mono.plus_ms(partial_ms.into()),
+            deadline: Deadline::after(cx.now.mono, request.left_ms),
+            partial_deadline: Deadline::after(cx.now.mono, partial_ms),
             silent: Stragglers::known(cx),
             shows_siblings,
             survey: None,
@@ -226,7 +227,11 @@ impl ScanOp {
     }
 
     fn ends(&self) -> Mono {
-        if self.reached.block() == self.scan.cursor { self.deadline } else { self.partial_deadline }
+        if self.reached.block() == self.scan.cursor {
+            self.deadline.at()
+        } else {
+            self.partial_deadline.at()
+        }
     }
 
     /// Begins with a survey if the bucket seems sparse, and a silent node would leave time to scan.
@@ -238,7 +243,7 @@ impl ScanOp {
             occupied += usize::from(cx.table.count(owned.id(), bucket) > 0);
         }
         if 2 * occupied <= sampled
-            && Patience::AnyReplica(self.consistency).ends(cx) < self.deadline
+            && !self.deadline.has_passed(Patience::AnyReplica(self.consistency).ends(cx))
         {
             // Twice as many partitions as should fill the page.
             let width = (2 * self.limit * sampled).checked_div(occupied);
@@ -330,7 +335,7 @@ impl ScanOp {
             partition: range.query.partition,
             scan: Scan { cursor: range.from, limit, ..self.scan.clone() },
             of: if self.conflicts { PageOf::Conflicts } else { PageOf::Bucket },
-            left_ms: remaining_ms_ceil(cx.now.mono, self.deadline),
+            left_ms: self.deadline.left_ms_ceil(cx.now.mono),
         };
         range.query.ask(cx, message)
     }

@@ -11,6 +11,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use crate::api::Capability;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
@@ -52,7 +53,7 @@ impl Survey {
         cx: &mut Context<'_>,
         id: OperationId,
         question: Question,
-        deadline: Mono,
+        deadline: Deadline,
     ) -> Option<Self> {
         if !cx.view.supports(Capability::Surveys) || question.partitions.len() < PARTITIONS_MIN {
             return None;

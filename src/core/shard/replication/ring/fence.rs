@@ -7,6 +7,7 @@
 //! merge is always safe, and the reply holds up their sender.
 
 use super::Ring;
+use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::limits::{FENCED_MESSAGES_MAX, FENCED_WAIT_MS};
 use crate::marks::sometimes;
@@ -70,8 +71,7 @@ impl Ring {
     pub(crate) fn release_fenced(&mut self, cx: &Context<'_>) -> Vec<(NodeId, Message)> {
         let release = |Held { from, epoch, mut message, since }| {
             if let Some(left_ms) = message.left_ms() {
-                let waited_ms = u32::try_from(cx.now.mono.ms_since(since)).unwrap_or(u32::MAX);
-                message.set_left_ms(left_ms.saturating_sub(waited_ms));
+                message.set_left_ms(Deadline::after(since, left_ms).left_ms_ceil(cx.now.mono));
             }
             (from, message.fenced(epoch))
         };

@@ -4,11 +4,12 @@
 //! off still takes itself for a replica, and may lack them.
 
 use super::Ring;
+use crate::api::deadline::Deadline;
 use crate::api::{Fault, Request};
 use crate::limits::{FENCED_MESSAGES_MAX, FENCED_WAIT_MS};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
-use crate::shard::protocol::{Origin, Ticket, remaining_ms_ceil};
+use crate::shard::protocol::{Origin, Ticket};
 use crate::time::Mono;
 
 /// A read that waits for a view.
@@ -21,12 +22,12 @@ pub(super) struct HeldRead {
 }
 
 impl HeldRead {
-    fn deadline(&self) -> Mono {
-        self.since.plus_ms(self.request.left_ms.into())
+    fn deadline(&self) -> Deadline {
+        Deadline::after(self.since, self.request.left_ms)
     }
 
     pub(super) fn refused_at(&self) -> Mono {
-        self.deadline().min(self.since.plus_ms(FENCED_WAIT_MS))
+        self.deadline().at().min(self.since.plus_ms(FENCED_WAIT_MS))
     }
 }
 
@@ -56,7 +57,7 @@ impl Ring {
     /// Takes the reads whose epoch this shard has reached.
     pub(crate) fn release_reads(&mut self, cx: &Context<'_>) -> Vec<(Ticket, Box<Request>)> {
         let release = |mut held: HeldRead| {
-            held.request.left_ms = remaining_ms_ceil(cx.now.mono, held.deadline());
+            held.request.left_ms = held.deadline().left_ms_ceil(cx.now.mono);
             (held.ticket, held.request)
         };
         let is_ready = |held: &mut HeldRead| held.epoch <= cx.view.ring_epoch();

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Scan};
 use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
@@ -60,7 +61,7 @@ struct Page {
     /// The ring epoch in which the partition was taken over.
     since: u32,
     filter: Filter,
-    deadline: Mono,
+    deadline: Deadline,
     /// After this time a client's page ends where it is, so that a scan makes progress even on a
     /// slow disk.
     cutoff: Mono,
@@ -214,7 +215,7 @@ impl Pages {
             call,
             partition,
             since: owned.since,
-            deadline: cx.now.mono.plus_ms(u64::from(left_ms)),
+            deadline: Deadline::after(cx.now.mono, left_ms),
             cutoff: cx.now.mono.plus_ms(u64::from(left_ms / 3)),
             limit,
             cursor: scan.cursor.max(first),
@@ -276,7 +277,7 @@ impl Pages {
         let Some(id) = self.ready.pop_front() else { return };
         let Some(mut page) = self.jobs.remove(&id) else { return };
         *left = left.saturating_sub(1);
-        if page.deadline <= cx.now.mono {
+        if page.deadline.has_passed(cx.now.mono) {
             return;
         }
         if !is_still_owned(cx, &page) {

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Op, Reply, Request, WriteContext, Written};
 use crate::causality::{Actor, Dot};
 use crate::shard::calls::Context;
@@ -30,7 +31,7 @@ pub(super) fn answer_delete(
         && !cx.view.is_convergent(key.bucket)
         && cx.view.supports(Capability::AbsentDeletes);
     if is_read {
-        let deadline = cx.now.mono.plus_ms(request.left_ms.into());
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         cx.answer_by(origin, owned.newest(), reply(1, Bytes::new()), deadline, Late::TimedOut);
     }
     is_read

@@ -7,6 +7,7 @@
 //! retry counts, because its leader has stored a retry marker (`causality/retry.rs`).
 
 use super::{convergent, may_succeed_elsewhere};
+use crate::api::deadline::Deadline;
 use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
 use crate::causality::{ActorExt, NodeId};
 use crate::legacy;
@@ -85,7 +86,7 @@ impl ForwardOp {
             request.request_id = Some(cx.new_request_id());
         }
         let id = cx.operations.open();
-        let deadline = cx.now.mono.plus_ms(u64::from(request.left_ms));
+        let deadline = Deadline::after(cx.now.mono, request.left_ms);
         let (leaders, stalled) = (Collector::new(left, deadline), Vec::new());
         let operation = Self { id, origin, place, request, needed, leaders, unflagged: 0, stalled };
         cx.start(id, Box::new(operation), Self::ask_next);

@@ -6,12 +6,13 @@
 //! remove later writes.
 
 use super::pre_read::{self, Asked};
+use crate::api::deadline::Deadline;
 use crate::api::{Attempt, Fault, Reply, Request};
 use crate::causality::{Object, fill_from_siblings};
 use crate::marks::sometimes;
 use crate::shard::calls::log_requests::LocalDelete;
 use crate::shard::calls::{Context, log_requests};
-use crate::shard::protocol::{Seq, remaining_ms_floor};
+use crate::shard::protocol::Seq;
 use crate::shard::replica::Seen;
 use crate::shard::replication::dedup::late_writes::{
     LATE_MS, created_ms, delayed_since, may_be_done,
@@ -44,7 +45,7 @@ pub(super) fn goes_to_log(
     let (mut found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);
     // A round that begins later may follow this very delete in the log.
     owned.mark_open_rounds(super::parts(&request.op).0.token, &mut found);
-    let (request, deadline) = (Box::new(request.clone()), cx.now.mono.plus_ms(left_ms.into()));
+    let (request, deadline) = (Box::new(request.clone()), Deadline::after(cx.now.mono, left_ms));
     let delete = Box::new(LocalDelete { routing, request, found, deadline });
     log_requests::submit_local_delete(cx, delete, left_ms - FALLBACK_MS.min(left_ms / 2)).is_ok()
 }
@@ -74,7 +75,7 @@ pub(crate) fn on_reply(delete: LocalDelete, cx: &mut Context<'_>, reply: Reply) 
 /// Whether the delete arrived late enough to be a retry, and found a value that is newer than its
 /// id.
 fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
-    let left_ms = remaining_ms_floor(now.mono, delete.deadline);
+    let left_ms = delete.deadline.left_ms(now.mono);
     let waited_ms = delete.request.left_ms.saturating_sub(left_ms);
     created_ms(&delete.request).is_none_or(|begun_ms| {
         now.unix_ms.saturating_sub(begun_ms) > u64::from(waited_ms + LATE_MS)
@@ -85,6 +86,6 @@ fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
 /// Deletes the versions that the delete had found, on the plain path.
 pub(crate) fn fall_back(mut delete: LocalDelete, cx: &mut Context<'_>) {
     sometimes!("a delete stayed in its site because the log did not answer");
-    delete.request.left_ms = remaining_ms_floor(cx.now.mono, delete.deadline);
+    delete.request.left_ms = delete.deadline.left_ms(cx.now.mono);
     pre_read::resume(cx, delete.routing, delete.request, Asked::Unordered(delete.found));
 }

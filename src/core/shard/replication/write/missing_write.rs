@@ -7,10 +7,11 @@
 
 use super::parts;
 use super::pre_read::{self, Asked};
+use crate::api::deadline::Deadline;
 use crate::api::{Cause, Op, Request};
 use crate::causality::{CausalContext, Dot};
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
-use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Seq, remaining_ms_floor};
+use crate::shard::protocol::{CallId, Message, ReadAnswer, ReplicaItem, Seq};
 use crate::shard::view::{Demand, Routing};
 use crate::time::Mono;
 
@@ -20,7 +21,7 @@ struct FetchOp {
     routing: Routing,
     request: Box<Request>,
     /// The deadline of the write, which is later than that of `replicas`.
-    deadline: Mono,
+    deadline: Deadline,
     dot: Dot,
     replicas: Collector,
     /// The call for the local merge, until that is sent.
@@ -52,7 +53,7 @@ pub(super) fn fetch(
         cx.queues.block_clients(routing.origin, key.token);
     }
     let id = cx.operations.open();
-    let replicas = Collector::of_all(others, now, now.plus_ms(left_ms.into()));
+    let replicas = Collector::of_all(others, now, Deadline::after(now, left_ms));
     replicas.send(cx, (id, 0), Seq(0), |call| Message::Read {
         call,
         partition,
@@ -63,7 +64,7 @@ pub(super) fn fetch(
         write: None,
     });
     let merge = Some(cx.operations.call(id, replicas.len()));
-    let (deadline, request) = (now.plus_ms(request.left_ms.into()), Box::new(request.clone()));
+    let (deadline, request) = (Deadline::after(now, request.left_ms), Box::new(request.clone()));
     cx.wait(id, Some(Box::new(FetchOp { routing, request, deadline, dot, replicas, merge })));
     true
 }
@@ -109,7 +110,7 @@ impl FetchOp {
     }
 
     fn resume(mut self, cx: &mut Context<'_>) -> Next<Self> {
-        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         pre_read::resume(cx, self.routing, self.request, Asked::Unanswered);
         None
     }

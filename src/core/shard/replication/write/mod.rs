@@ -21,6 +21,7 @@ use bytes::Bytes;
 
 use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
+use crate::api::deadline::Deadline;
 use crate::api::{ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written};
 use crate::causality::{CausalContext, NodeId, Object};
 use crate::hash::{Key, PartitionId};
@@ -234,7 +235,7 @@ fn store_and_replicate(
         .filter(|_| Quorum::new(cx.view, consistency, &place.replica_set).awaits_intents());
     let (depends_on, item) =
         store(cx, (minted.effect, records), stored_at, has_others || wait.is_some());
-    let deadline = cx.now.mono.plus_ms(u64::from(left_ms));
+    let deadline = Deadline::after(cx.now.mono, left_ms);
     let id = cx.operations.open();
     if let Some(item) = item {
         items.reserve_exact(1);
@@ -292,7 +293,7 @@ fn store(
     }
 }
 
-fn other_holders(cx: &Context<'_>, partition: PartitionId, deadline: Mono) -> Collector {
+fn other_holders(cx: &Context<'_>, partition: PartitionId, deadline: Deadline) -> Collector {
     let others = cx.view.holders(partition).into_iter().filter(|&node| !cx.view.is_me(node));
     Collector::of_all(others, cx.now.mono, deadline)
 }

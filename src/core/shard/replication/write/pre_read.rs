@@ -23,17 +23,17 @@
 
 use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
+use crate::api::deadline::Deadline;
 use crate::api::{
     Attempt, CHUNK_BUCKET, Capability, Cause, ConvergentWrite, Expiry, Fault, Op, Request,
     RequestId, WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::PRE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::{Context, Suspended, Waiting};
-use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq, remaining_ms_floor};
+use crate::shard::protocol::{Message, Nack, Origin, ReplicaItem, Seq};
 use crate::shard::replication::convergent::chunks::writing::Gathered;
 use crate::shard::replication::dedup::late_writes::{self, LATE_MS, may_be_delayed};
 use crate::shard::replication::{read, serve};
@@ -217,17 +217,13 @@ pub(crate) fn read_for_batch(
     read::begin_at(cx, origin, &place, get, Some(pending_write))
 }
 
-/// How long a best-effort pre-read waits for a majority. A write that cannot be acknowledged
-/// without one gains nothing by giving up early.
+/// How long a best-effort pre-read waits for a majority.
 pub(crate) fn pre_read_ms(
     view: &ShardView,
     request: &Request,
     place: &KeyPlacement,
 ) -> Result<u32, Fault> {
-    if needs_majority(view, request, &place.replica_set)? {
-        return Ok(request.left_ms);
-    }
-    Ok(request.left_ms.div_ceil(2).min(PRE_READ_TIMEOUT_MS))
+    Ok(request.pre_read_ms(needs_majority(view, request, &place.replica_set)?))
 }
 
 /// Whether only a majority of the replicas can acknowledge a write.
@@ -393,7 +389,7 @@ impl PendingWrite {
         self,
         cx: &mut Context<'_>,
         routing: Routing,
-        deadline: Mono,
+        deadline: Deadline,
         found: Object,
     ) {
         if self.owner == PreReadOwner::Batch {
@@ -408,7 +404,7 @@ impl PendingWrite {
         self,
         cx: &mut Context<'_>,
         routing: Routing,
-        deadline: Mono,
+        deadline: Deadline,
         fault: Fault,
     ) {
         let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
@@ -434,7 +430,7 @@ impl PendingWrite {
 
     /// Handles a write that another replica has already applied. Applying it again would remove
     /// later writes.
-    pub(crate) fn on_done(self, cx: &mut Context<'_>, routing: Routing, deadline: Mono) {
+    pub(crate) fn on_done(self, cx: &mut Context<'_>, routing: Routing, deadline: Deadline) {
         if self.owner == PreReadOwner::Batch {
             return self.notify_batch(cx, routing, Err(None));
         }
@@ -469,9 +465,9 @@ impl PendingWrite {
     }
 
     /// The write with the time that it has left, after a read with this `deadline`.
-    fn resume(self, now: Mono, deadline: Mono) -> Box<Request> {
+    fn resume(self, now: Mono, deadline: Deadline) -> Box<Request> {
         let mut request = self.request;
-        request.left_ms = remaining_ms_floor(now, deadline.plus_ms(u64::from(self.spare_ms)));
+        request.left_ms = Deadline::after(deadline.at(), self.spare_ms).left_ms(now);
         request
     }
 }

@@ -19,6 +19,7 @@
 //!   is a replica. A write through another node may also get the new expiry.
 
 use super::{Goal, Versions};
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Expiry, OnlyIf, Reply};
 use crate::causality::{Entry, has_expired, lasts_until_ms};
 use crate::marks::sometimes;
@@ -46,7 +47,7 @@ pub(super) fn set_expiry(
             let payload = shown.map(|entry| entry.payload.clone());
             let (existed, shown) = (shown.is_some(), payload.filter(|_| goal.previous));
             let reply = Reply::Unchanged { existed, shown };
-            let deadline = cx.now.mono.plus_ms(u64::from(goal.left_ms));
+            let deadline = Deadline::after(cx.now.mono, goal.left_ms);
             return cx.answer_by(goal.origin, stored_at, reply, deadline, Late::TimedOut);
         };
         sometimes!("the expiry of a value was changed");

@@ -70,7 +70,7 @@ fn refusal(env: &Env<'_, '_>, waiter: &Waiter) -> Option<Fault> {
              applied; work in parts, with HSCAN, SSCAN, ZSCAN, or a short LRANGE or XRANGE"
         );
         Some(Fault::BadRequest { text })
-    } else if waiter.caller.deadline > env.now() {
+    } else if !waiter.caller.deadline.has_passed(env.now()) {
         None
     } else if waiter.pages.awaits_repair {
         Some(Fault::Damaged { damaged: 1 })

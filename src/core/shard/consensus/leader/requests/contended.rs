@@ -151,7 +151,7 @@ impl Requests {
 fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Option<Done> {
     let (now, caller) = (env.now(), waiter.caller);
     let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
-    let (task, is_late) = (&waiter.job.task, caller.deadline <= now.plus_ms(POLL_MS));
+    let (task, is_late) = (&waiter.job.task, caller.deadline.is_within(now, POLL_MS));
     let may_span = matches!(task.command(), Some(Command::Transaction(it))
         if it.has_script && !it.bucket.is_single_partition());
     if task.step().is_some() {
@@ -162,7 +162,7 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
     } else if is_late || is_due && may_span {
         Some(Done::Refused(key_in_use()))
     } else {
-        let has_time = caller.deadline > now.plus_ms(return_ms(env) - WAIT_MS);
+        let has_time = !caller.deadline.is_within(now, return_ms(env) - WAIT_MS);
         (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))
     }
 }

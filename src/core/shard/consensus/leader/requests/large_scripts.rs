@@ -7,7 +7,7 @@
 use super::{Caller, Waiter};
 use crate::api::size::Size;
 use crate::api::{Capability, RequestId};
-use crate::limits::{BATCH_KEYS_MAX, LARGE_SCRIPT_TIMEOUT_MS, TURN_STEPS};
+use crate::limits::{BATCH_KEYS_MAX, TURN_STEPS};
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Ballot, Body, Done, Job};
 use crate::time::Mono;
@@ -46,12 +46,12 @@ impl LargeScripts {
             return;
         }
         let (now, caller) = (env.now(), &mut waiter.caller);
-        self.prolonged.retain(|(it, _)| it.deadline > now);
+        self.prolonged.retain(|(it, _)| !it.deadline.has_passed(now));
         let is_new =
             self.prolonged.iter().all(|(it, _)| (it.node, it.call) != (caller.node, caller.call));
         // The result of a coordinator's earlier attempt would be forgotten meanwhile.
         if is_new && !(waiter.job.is_retry && waiter.job.has_node_id()) {
-            caller.deadline = caller.deadline.plus_ms(LARGE_SCRIPT_TIMEOUT_MS);
+            caller.deadline = caller.deadline.for_large_script();
             caller.answer(env, Done::Prolonged);
             self.prolonged.push((*caller, waiter.job.id));
         }

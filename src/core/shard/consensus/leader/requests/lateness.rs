@@ -26,6 +26,6 @@ impl Waiter {
             let waited_ms = u64::from(self.caller.waited_ms) + now.ms_since(self.caller.arrived);
             entry_ms.min(waited_ms / 2)
         };
-        self.caller.deadline <= now.plus_ms(reserve_ms)
+        self.caller.deadline.is_within(now, reserve_ms)
     }
 }

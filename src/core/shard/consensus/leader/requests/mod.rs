@@ -10,6 +10,7 @@ mod lateness;
 use std::collections::VecDeque;
 
 use super::proposer::Term;
+use crate::api::deadline::Deadline;
 use crate::api::{Command, Reply};
 use crate::causality::NodeId;
 use crate::limits::{
@@ -56,7 +57,7 @@ pub(crate) struct Caller {
     pub(crate) arrived: Mono,
     /// The time that earlier attempts have taken, if the coordinator has reported it.
     pub(crate) waited_ms: u32,
-    pub(crate) deadline: Mono,
+    pub(crate) deadline: Deadline,
 }
 
 /// A request that has not been evaluated.
@@ -87,7 +88,7 @@ impl Requests {
             waiter.caller.answer(env, Done::Refused(fault));
         } else if matches!(waiter.job.task, Task::Barrier) || env.reaches_majority() {
             if let Some((node, registration)) = waiter.blocked_client() {
-                self.blocked.on_arrival(node, registration, waiter.caller.deadline);
+                self.blocked.on_arrival(node, registration, waiter.caller.deadline.at());
             }
             if let Some(step) = waiter.job.task.step() {
                 self.reserve(waiter.caller, step);
@@ -133,7 +134,7 @@ impl Requests {
     pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
         self.queued_bytes = 0;
         self.queue.retain(|waiter| {
-            let is_late = waiter.caller.deadline <= env.now();
+            let is_late = waiter.caller.deadline.has_passed(env.now());
             if is_late {
                 waiter.caller.answer(env, Done::Refused(term.too_slow(env)));
             } else {
@@ -177,7 +178,7 @@ impl Requests {
 
     /// Sets a request aside until its pages are loaded. A blocked client keeps its place in line.
     pub(super) fn await_pages(&mut self, waiter: Waiter) {
-        waiter.set_turn(&mut self.blocked, Some(waiter.caller.deadline));
+        waiter.set_turn(&mut self.blocked, Some(waiter.caller.deadline.at()));
         self.cold.push(waiter);
     }
 
@@ -271,8 +272,10 @@ impl Waiter {
     /// A request whose time is up is not held, so that it is refused at once.
     fn takes_turn(&self, blocked: &mut BlockedClients, now: Mono) -> bool {
         let deadline = self.caller.deadline;
-        deadline <= now
-            || self.blocked_client().is_none_or(|(node, it)| blocked.takes_turn(node, it, deadline))
+        deadline.has_passed(now)
+            || self
+                .blocked_client()
+                .is_none_or(|(node, it)| blocked.takes_turn(node, it, deadline.at()))
     }
 
     /// Keeps a blocked client's place in line until `end`, or gives the place up.

@@ -104,7 +104,7 @@ impl RoundState {
     pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
         let Some(waiters) = self.readers() else { return };
         let (now, count) = (env.now(), waiters.len());
-        for waiter in waiters.extract_if(.., |waiter| waiter.caller.deadline <= now) {
+        for waiter in waiters.extract_if(.., |waiter| waiter.caller.deadline.has_passed(now)) {
             waiter.caller.answer(env, Done::Refused(term.too_slow(env)));
         }
         if waiters.is_empty() {
@@ -191,7 +191,7 @@ impl Round {
                 continue;
             }
             let caller = waiter.caller;
-            let is_late = caller.deadline <= env.now()
+            let is_late = caller.deadline.has_passed(env.now())
                 || waiter.is_too_late_to_propose(env.now(), round_trip_ms)
                     && !evaluation.has_result(&waiter);
             let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter.job) {

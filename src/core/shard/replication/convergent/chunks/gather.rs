@@ -12,10 +12,10 @@ use super::reading::Reading;
 use super::writing::Writing;
 use crate::api::convergent::chunks::{chunk_key, number_at};
 use crate::api::convergent::spans::Spans;
+use crate::api::deadline::Deadline;
 use crate::api::{Cause, Fault, Request};
 use crate::causality::{NodeId, Object, PartitionClock, merge};
 use crate::hash::Key;
-use crate::limits::PAGE_READ_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
@@ -44,7 +44,7 @@ pub(crate) struct GatherOp {
     demand: Demand,
     /// The events that the reader has seen.
     session: PartitionClock,
-    deadline: Mono,
+    deadline: Deadline,
     purpose: Purpose,
     progress: Progress,
     round: Round,
@@ -99,7 +99,7 @@ impl GatherOp {
         progress: Progress,
         purpose: Purpose,
     ) {
-        let deadline = cx.now.mono.plus_ms(get.left_ms.into());
+        let deadline = Deadline::after(cx.now.mono, get.left_ms);
         let operation = Self {
             routing,
             key: get.op.key().expect("the request has a key").clone(),
@@ -141,7 +141,7 @@ impl GatherOp {
 
     /// Asks another replica in place of a silent one, or fails at the deadline.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) {
-        if cx.now.mono >= self.deadline {
+        if self.deadline.has_passed(cx.now.mono) {
             return self.fail(cx);
         } else if !self.round.replicas.has_candidates() && !self.round.is_probing {
             return self.begin_round(cx);
@@ -213,7 +213,7 @@ impl GatherOp {
             return true;
         }
         self.round.replicas.retain_candidates(|node| order::is_prompt(cx, node));
-        if Patience::Near.ends(cx) >= self.deadline || !self.ask_one(cx) {
+        if self.deadline.has_passed(Patience::Near.ends(cx)) || !self.ask_one(cx) {
             return false;
         }
         self.round.is_probing = true;
@@ -262,14 +262,14 @@ impl GatherOp {
                 Verdict::ReadMembers => {}
             }
         }
-        self.deadline = self.deadline.max(cx.now.mono.plus_ms(PAGE_READ_TIMEOUT_MS.into()));
+        self.deadline = self.deadline.for_next_page(cx.now.mono);
         self.begin_round(cx);
     }
 
     fn take(mut self: Box<Self>, cx: &mut Context<'_>, page: Page) {
         // A client's read of all members may take as long as it makes progress.
         if page.next.is_some() && matches!(self.purpose, Purpose::Read(Reading::Members(_))) {
-            self.deadline = self.deadline.max(cx.now.mono.plus_ms(PAGE_READ_TIMEOUT_MS.into()));
+            self.deadline = self.deadline.for_next_page(cx.now.mono);
         }
         match self.progress.take(page) {
             Ok(()) => self.begin_round(cx),

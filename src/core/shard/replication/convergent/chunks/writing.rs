@@ -14,17 +14,16 @@ use crate::api::collection::Pair;
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
 use crate::api::convergent::spans::{Size, Spans, is_span, is_split, tallied};
+use crate::api::deadline::Deadline;
 use crate::api::{Capability, Consistency, ConvergentWrite, Fault, Op, Request};
 use crate::causality::{Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::WHOLE_COLLECTION_BYTES_MAX;
 use crate::ordering::CollectMap;
 use crate::shard::calls::Context;
-use crate::shard::protocol::remaining_ms_floor;
 use crate::shard::replication::write::pre_read::Asked;
 use crate::shard::replication::write::{Versions, pre_read};
 use crate::shard::view::Routing;
-use crate::time::Mono;
 
 /// A removal still notices that it has emptied a collection if the tally is too high by at most
 /// this many members. With a larger error, the sweeper notices instead.
@@ -36,7 +35,7 @@ const ENTRY_BYTES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Writing {
     request: Box<Request>,
-    deadline: Mono,
+    deadline: Deadline,
     /// The head from the pre-read, if the write may go ahead without the other replicas' chunks.
     fallback: Option<Object>,
 }
@@ -101,7 +100,7 @@ pub(crate) fn gather(
     let numbers = chunks_of(edit.names().into_iter().filter(|_| is_needed && has_quorum));
     let mut progress = Progress::new(numbers, range_for(edit, &head).filter(|_| is_needed));
     let (deadline, fallback) =
-        (cx.now.mono.plus_ms(left_ms.into()), may_fail.then(|| head.clone()));
+        (Deadline::after(cx.now.mono, left_ms), may_fail.then(|| head.clone()));
     progress.head = head;
     let writing = Writing { request: Box::new(request.clone()), deadline, fallback };
     GatherOp::begin(cx, (routing, &get), progress, Purpose::Write(writing));
@@ -128,7 +127,7 @@ impl Writing {
         routing: Routing,
         found: Result<Progress, Fault>,
     ) {
-        self.request.left_ms = remaining_ms_floor(cx.now.mono, self.deadline);
+        self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         let mut gathered = Box::<Gathered>::default();
         match (found, self.fallback.filter(|_| self.request.left_ms > 0)) {
             (Ok(progress), _) => gathered.progress = progress,
