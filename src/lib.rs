@@ -12,6 +12,7 @@ mod fuzz;
 #[doc(hidden)]
 pub mod load;
 mod released;
+mod tools;
 
 pub use released::{api, causality, client, cluster, config, hash, limits, server, sim, time};
 #[doc(hidden)]

@@ -1,23 +1,20 @@
-//! The CLI's client: connection and consistency-level flags, and a blocking wrapper around the
-//! library client that maps its errors to messages and exit codes.
+//! The flags for connections and consistency levels, and the clients that they describe.
 
+use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
-use std::{fs, io};
 
 use clap::{Args, ValueEnum};
 use peerage_client as client;
-use peerage_client::{Answer, Call, ChangesExt, ClientExt, Error, Kind, Reason, Refused};
+use peerage_client::Call;
 use peerage_core::api;
-use peerage_core::config::Config;
-use tokio::io::DuplexStream;
-use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
 
+use super::credentials::token;
 use super::failure::Failure;
+use super::host::Sockets;
 use super::output::Format;
-use super::serve;
 use super::settings::{home, text_file, units};
+pub(crate) use crate::tools::client::Client;
+use crate::tools::client::{ReadLevel, WriteLevel, parse_addr};
 
 /// Connection and output flags.
 #[derive(Args, Clone, Debug)]
@@ -53,7 +50,7 @@ pub(crate) struct ClientFlags {
 
 /// Consistency flags of a read.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReadLevel {
+pub(crate) struct ReadFlags {
     /// Read consistency level [default: the bucket's level]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
@@ -64,7 +61,7 @@ pub(crate) struct ReadLevel {
 
 /// Consistency flags of a write.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct WriteLevel {
+pub(crate) struct WriteFlags {
     /// Write consistency level [default: the bucket's level]
     #[arg(long, value_name = "LEVEL", env = "PEERAGE_LEVEL", hide_env_values = true)]
     level: Option<Level>,
@@ -94,39 +91,16 @@ pub(crate) enum Level {
     Available,
 }
 
-/// A blocking client.
-#[derive(Debug)]
-pub(crate) struct Client {
-    runtime: Runtime,
-    library: client::Client,
-    /// File that persists the session token.
-    session_file: Option<PathBuf>,
-    /// Whether a reply that comes from no majority is a failure, and not just worth a warning.
-    pub(crate) needs_majority: bool,
-    has_warned: bool,
-}
-
-/// Parses HOST:PORT, HOST with the default port, or PORT on this host.
-pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
-    let port = Config::default().port;
-    // The resolver would read such a number as an address in 0.0.0.0/8, where no host is.
-    if let Ok(number @ 1..0x0100_0000) = text.parse::<u32>() {
-        return parse_addr(&format!("127.0.0.1:{number}"));
-    }
-    match text.rsplit_once(':') {
-        None if !text.is_empty() => Ok(format!("{text}:{port}")),
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
-        None | Some(_) => {
-            Err(format!("expected HOST:PORT, such as 127.0.0.1:{port} or [::1]:{port}"))
-        }
-    }
-}
-
 impl ClientFlags {
     /// The client that these flags describe.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let token = super::admin::token::to_show(self.token_file.as_deref())?;
-        let mut client = Client::new(&self.addr, self.timeout_ms)?;
+        self.sockets().map(Sockets::into_client)
+    }
+
+    /// The connection below that client.
+    pub(crate) fn sockets(&self) -> Result<Sockets, Failure> {
+        let token = token::to_show(self.token_file.as_deref())?;
+        let mut client = Sockets::new(&self.addr, self.timeout_ms)?;
         if let Some(file) = &self.tls_ca_file {
             let tls = client::Tls::from_ca_file(file).map_err(|error| {
                 Failure::Usage(format!("cannot use {}: {error}", file.display()))
@@ -145,10 +119,10 @@ impl ClientFlags {
             client.library = client.library.with_session(session.trim());
             client.session_file = Some(file.clone());
         }
-        Ok(match token {
-            Some(token) => Client { library: client.library.with_token(token), ..client },
-            None => client,
-        })
+        if let Some(token) = token {
+            client.library = client.library.with_token(token);
+        }
+        Ok(client)
     }
 
     /// Like `client`, but with `timeout_ms` as the default timeout.
@@ -173,65 +147,6 @@ impl ClientFlags {
     }
 }
 
-impl ReadLevel {
-    /// These flags, with `default` as the level unless one was given.
-    pub(crate) fn or(&self, default: Level) -> Self {
-        Self { level: self.level.or(Some(default)), r: self.r }
-    }
-
-    /// Whether a read is sure to ask a majority of all replicas.
-    pub(crate) fn reads_majority(&self) -> bool {
-        self.r.is_none()
-            && matches!(self.level, Some(Level::Quorum | Level::Strict | Level::Each | Level::All))
-    }
-
-    /// Whether a read is sure to find every write that a site has acknowledged at `local`.
-    pub(crate) fn meets_every_site(&self) -> bool {
-        self.r.is_none() && matches!(self.level, Some(Level::Each | Level::All))
-    }
-
-    /// `call` with the level, if one was given.
-    pub(crate) fn apply(&self, call: Call) -> Call {
-        with_level(call, self.level, self.r)
-    }
-}
-
-impl WriteLevel {
-    /// These flags, with `default` as the level unless one was given.
-    pub(crate) fn or(&self, default: Level) -> Self {
-        Self { level: self.level.or(Some(default)), w: self.w }
-    }
-
-    /// The level of a read that precedes these writes: `local` if they stay in the site, and
-    /// `quorum` if they need not reach every site.
-    pub(crate) fn to_read_first(&self, otherwise: Level) -> ReadLevel {
-        let level = match self.level {
-            Some(Level::Local) => Level::Local,
-            Some(Level::One | Level::Available | Level::Sloppy | Level::Quorum | Level::Strict) => {
-                Level::Quorum
-            }
-            Some(Level::Each | Level::All) | None => otherwise,
-        };
-        ReadLevel { level: Some(level), r: None }
-    }
-
-    /// `call` with the level, if one was given.
-    pub(crate) fn apply(&self, call: Call) -> Call {
-        with_level(call, self.level, self.w)
-    }
-}
-
-fn with_level(call: Call, level: Option<Level>, replicas: Option<u8>) -> Call {
-    let call = match level {
-        Some(level) => call.consistency(level.on_the_wire()),
-        None => call,
-    };
-    match replicas {
-        Some(number) => call.replicas(number),
-        None => call,
-    }
-}
-
 impl Level {
     pub(crate) fn on_the_wire(self) -> api::Consistency {
         match self {
@@ -247,194 +162,26 @@ impl Level {
     }
 }
 
-impl Client {
-    /// A client of these nodes (HOST:PORT), of which there is at least one.
-    pub(crate) fn new(addrs: &[String], timeout_ms: Option<u32>) -> Result<Self, Failure> {
-        let client = client::Client::new(addrs);
-        let client = match timeout_ms {
-            Some(ms) => client.with_timeout(Duration::from_millis(u64::from(ms))),
-            None => client,
-        };
-        Self::wrap(client)
+impl ReadFlags {
+    pub(crate) fn level(&self) -> ReadLevel {
+        ReadLevel { level: self.level.map(Level::on_the_wire), r: self.r }
     }
 
-    /// Makes a client of the library a blocking one.
-    pub(crate) fn wrap(library: client::Client) -> Result<Self, Failure> {
-        Ok(Self {
-            runtime: serve::runtime()?,
-            library,
-            session_file: None,
-            needs_majority: false,
-            has_warned: false,
-        })
-    }
-
-    /// A client of the node in which it runs.
-    pub(crate) fn in_process(
-        node: mpsc::Sender<DuplexStream>,
-        timeout_ms: u32,
-    ) -> Result<Self, Failure> {
-        let mut client = Self::new(&[String::from("this node")], Some(timeout_ms))?;
-        client.library.connect_in_process(node);
-        Ok(client)
-    }
-
-    /// Another client with the same settings, starting at the node with index `place` (modulo the
-    /// node count). Its session is saved only through [`Client::join`].
-    pub(crate) fn fork(&self, place: usize) -> Result<Self, Failure> {
-        let library = self.library.clone().starting_at(place);
-        Ok(Self { runtime: serve::runtime()?, library, session_file: None, ..*self })
-    }
-
-    /// The session token, if the client uses a session.
-    pub(crate) fn session(&self) -> Option<&str> {
-        self.library.session()
-    }
-
-    /// Merges and saves the sessions of clients created by [`Client::apart`].
-    pub(crate) fn join(&mut self, seen: Vec<String>) -> Result<(), Failure> {
-        self.library.join_sessions(seen.into_iter());
-        self.keep_session()
-    }
-
-    /// Sends `call`, with failover to the next node. A missing key is a successful reply; see
-    /// [`Answer::is_not_found`].
-    pub(crate) fn call(&mut self, call: &Call) -> Result<Answer, Failure> {
-        let answer = self.runtime.block_on(self.library.call(call));
-        if let Ok(answer) = &answer {
-            self.keep_session()?;
-            if answer.is_degraded() {
-                self.on_degraded()?;
-            }
-        }
-        answer.map_err(|error| match (&error, call.id()) {
-            (Error::Unknown(unknown), Some(id)) => Failure::Unknown(format!(
-                "{unknown}.\n  The same command with --request-id {id} is safe to run for ten \
-                 minutes."
-            )),
-            (Error::Unknown(_) | Error::Refused(_), _) => failure(&error, call.kind()),
-        })
-    }
-
-    fn on_degraded(&mut self) -> Result<(), Failure> {
-        if self.needs_majority {
-            return Err(Failure::Failed(String::from(
-                "no majority of the replicas answered, so acknowledged writes may be missing. \
-                 Wait for them, or take what can be reached with --level available.",
-            )));
-        }
-        if !std::mem::replace(&mut self.has_warned, true) {
-            eprintln!("warning: served without a majority of the replicas");
-        }
-        Ok(())
-    }
-
-    /// Sends a read. The inner error says that no node answered, which may change; the outer one
-    /// that a node refused it for good.
-    pub(crate) fn try_read(&mut self, call: &Call) -> Result<Result<Answer, Failure>, Failure> {
-        match self.runtime.block_on(self.library.call(call)) {
-            Err(error) if matches!(&error, Error::Refused(refused) if refused.is_final) => {
-                Err(failure(&error, call.kind()))
-            }
-            answer => Ok(answer.map_err(|error| failure(&error, call.kind()))),
-        }
-    }
-
-    /// A consumer of the change feed, with the settings of this client.
-    pub(crate) fn changes(&self) -> client::Changes {
-        self.library.changes()
-    }
-
-    /// The next batch of a feed, and its reply. The errors are those of [`Client::try_read`].
-    pub(crate) fn next_changes(
-        &self,
-        feed: &mut client::Changes,
-    ) -> Result<Result<(client::ChangeBatch, Answer), Failure>, Failure> {
-        match self.runtime.block_on(feed.next_with_answer()) {
-            Err(error) if !client::is_temporary(&error) => Err(failure(&error, Kind::Read)),
-            result => Ok(result.map_err(|error| failure(&error, Kind::Read))),
-        }
-    }
-
-    /// Saves the session token for the next command.
-    fn keep_session(&self) -> Result<(), Failure> {
-        let (Some(file), Some(session)) = (&self.session_file, self.library.session()) else {
-            return Ok(());
-        };
-        fs::write(file, session).map_err(|error| {
-            let file = file.display();
-            Failure::Failed(format!(
-                "the request succeeded, but the session could not be saved to {file}: {error}"
-            ))
-        })
-    }
-
-    /// Waits before a retry.
-    pub(crate) fn pause(&self, time: Duration) {
-        serve::pause(&self.runtime, time);
-    }
-
-    /// Pipelines the calls over one connection and returns their outcomes.
-    pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
-        // No tool relies on the order between keys, which would take a commit for each call.
-        let calls: Vec<_> = calls.iter().map(|it| it.clone().json("unordered", "true")).collect();
-        self.runtime.block_on(self.library.pipeline(&calls))
+    /// `call` with the level, if one was given.
+    pub(crate) fn apply(&self, call: Call) -> Call {
+        self.level().apply(call)
     }
 }
 
-fn failure(error: &Error, kind: Kind) -> Failure {
-    match error {
-        Error::Unknown(unknown) => Failure::Unknown(format!("{unknown}.")),
-        Error::Refused(refused) if refused.is_final => {
-            let reasons = &refused.reasons;
-            let text = reasons.last().map(with_next_step).unwrap_or_default();
-            Failure::Failed(format!("{text}.{}", applied(kind, &text)))
-        }
-        Error::Refused(refused) => Failure::Failed(all_nodes_refused(refused, kind)),
+impl WriteFlags {
+    pub(crate) fn level(&self) -> WriteLevel {
+        WriteLevel { level: self.level.map(Level::on_the_wire), w: self.w }
     }
-}
 
-fn with_next_step(reason: &Reason) -> String {
-    let next_step = reason.code.as_deref().map_or("", next_step);
-    format!("{reason}{next_step}")
-}
-
-/// CLI-specific advice for an error code whose message gives none.
-fn next_step(code: &str) -> &'static str {
-    match code {
-        "bad_session" => " (delete the file given by --session-file)",
-        "timed_out" => "; retry, or raise --timeout-ms",
-        "no_cluster" => "; `peerage status` shows what it is waiting for",
-        "bad_level" => "; use a number from 1 to the replication factor, or --level all",
-        "not_authenticated" => " (set PEERAGE_TOKEN or use --token-file)",
-        "tls_required" => " (set PEERAGE_TLS_CA_FILE or use --tls-ca-file)",
-        "wrong_token" => "; check PEERAGE_TOKEN or --token-file",
-        "damaged" => "; `peerage explain KEY` shows what each replica holds",
-        _ => "",
+    /// `call` with the level, if one was given.
+    pub(crate) fn apply(&self, call: Call) -> Call {
+        self.level().apply(call)
     }
-}
-
-/// The "nothing was applied" suffix, unless the call is a read or the message already says so.
-fn applied(kind: Kind, said: &str) -> &'static str {
-    let is_said = ["nothing was applied", "nothing was changed"].iter().any(|it| said.contains(it));
-    match kind {
-        Kind::Write if !is_said => " Nothing was applied.",
-        Kind::Write | Kind::Read => "",
-    }
-}
-
-fn all_nodes_refused(refused: &Refused, kind: Kind) -> String {
-    let reasons: Vec<String> = refused.reasons.iter().map(with_next_step).collect();
-    let text = reasons.join("\n  ");
-    let applied = applied(kind, &text);
-    let refused_to_connect = reasons.iter().all(|reason| reason.contains("efused (os error"));
-    let next = if refused_to_connect {
-        "Start a node with `peerage serve` or `peerage dev`, or select another with --addr."
-    } else {
-        "Use --addr to try other nodes."
-    };
-    let head = if reasons.len() > 1 { "the request failed on every node:\n  " } else { "" };
-    format!("{head}{text}.{applied}\n  {next}")
 }
 
 #[cfg(test)]
@@ -444,17 +191,6 @@ mod tests {
     use std::thread::{self, JoinHandle};
 
     use super::*;
-
-    #[test]
-    fn the_read_before_a_write_needs_no_site_that_the_write_does_without() {
-        for (level, read) in [
-            (None, Level::Each),
-            (Some(Level::Quorum), Level::Quorum),
-            (Some(Level::Local), Level::Local),
-        ] {
-            assert_eq!(WriteLevel { level, w: None }.to_read_first(Level::Each).level, Some(read));
-        }
-    }
 
     /// A mock node that reads one line from each of `replies.len()` connections and sends the
     /// reply, or closes the connection on `None`. The thread returns the requests.
@@ -478,7 +214,7 @@ mod tests {
     }
 
     fn client(addrs: &[String], timeout_ms: Option<u32>) -> Client {
-        Client::new(addrs, timeout_ms).unwrap()
+        Sockets::new(addrs, timeout_ms).unwrap().into_client()
     }
 
     /// An address on which nothing can listen.

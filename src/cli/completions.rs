@@ -6,7 +6,7 @@ use clap::Args;
 use clap_complete::Shell;
 
 use super::failure::Failure;
-use super::parser;
+use super::parser::Grammar;
 
 /// Arguments of `completions`.
 #[derive(Args, Debug)]
@@ -24,10 +24,10 @@ pub(crate) struct Completions {
 }
 
 impl Completions {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
+    pub(crate) fn run(&self, grammar: Grammar) -> Result<(), Failure> {
         // Generate into memory first: the generator panics if its output is closed.
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut parser::definition(), "peerage", &mut script);
+        clap_complete::generate(self.shell, &mut grammar.definition(), "peerage", &mut script);
         io::stdout().lock().write_all(&script).map_err(Failure::output)
     }
 }
@@ -40,11 +40,12 @@ mod tests {
 
     #[test]
     fn every_shell_completes_every_command_and_flag() {
+        let grammar = crate::cli::GRAMMAR;
         for shell in Shell::value_variants() {
             let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut parser::definition(), "peerage", &mut script);
+            clap_complete::generate(*shell, &mut grammar.definition(), "peerage", &mut script);
             let script = String::from_utf8(script).unwrap();
-            for command in parser::definition().get_subcommands() {
+            for command in grammar.definition().get_subcommands() {
                 assert!(script.contains(command.get_name()), "{shell}: {}", command.get_name());
             }
             assert!(script.contains("data-dir"), "{shell}");

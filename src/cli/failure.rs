@@ -1,31 +1,10 @@
-//! Command errors and their exit codes.
+//! The exit code of each kind of failure.
 
-use std::io;
 use std::process::ExitCode;
 
 use peerage_server::logging;
-use thiserror::Error;
 
-/// Why a command did not succeed. The text says what happened, whether anything was applied, and
-/// what to do next.
-#[derive(Debug, Error)]
-pub(crate) enum Failure {
-    /// The operation failed. Nothing was applied unless the message says otherwise. Exit code 1.
-    #[error("{0}")]
-    Failed(String),
-    /// A key could not be read because it is damaged; others may be readable. Exit code 1.
-    #[error("{0}")]
-    Damaged(String),
-    /// An argument, environment variable or setting is invalid; nothing was done. Exit code 2.
-    #[error("{0}")]
-    Usage(String),
-    /// It is not known whether the write was applied. Exit code 3.
-    #[error("{0}")]
-    Unknown(String),
-    /// The output pipe was closed, for example by `head`. Nothing is reported.
-    #[error("the output was closed")]
-    OutputClosed,
-}
+pub(crate) use crate::tools::failure::Failure;
 
 impl Failure {
     /// The exit code of the process, 0 to 3.
@@ -36,22 +15,6 @@ impl Failure {
             Self::Usage(_) => 2,
             Self::Unknown(_) => 3,
         }
-    }
-
-    /// A failure to write the output of a command.
-    #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
-    pub(crate) fn output(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::BrokenPipe {
-            Self::OutputClosed
-        } else {
-            Self::Failed(format!("cannot write the output: {error}"))
-        }
-    }
-
-    /// A malformed reply.
-    #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the reason")]
-    pub(crate) fn unreadable(why: String) -> Self {
-        Self::Failed(format!("the node sent a malformed reply: {why}"))
     }
 
     /// Prints the error to stderr and returns the exit code.
@@ -68,6 +31,8 @@ impl Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::failure::Failure;
-use super::parser;
+use super::parser::Grammar;
 use super::settings::home;
 
 /// Arguments of `man`.
@@ -22,8 +22,8 @@ pub(crate) struct Man {
 }
 
 impl Man {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
-        let command = parser::definition();
+    pub(crate) fn run(&self, grammar: Grammar) -> Result<(), Failure> {
+        let command = grammar.definition();
         let Some(dir) = &self.dir else {
             let mut out = io::stdout().lock();
             let page = clap_mangen::Man::new(command.disable_help_subcommand(true));

@@ -35,13 +35,17 @@ mod backup;
 mod bench;
 mod client;
 mod completions;
+mod credentials;
 mod data;
 mod dev;
+mod export;
 mod failure;
+pub(crate) mod host;
 mod import;
 mod man;
 mod output;
 mod parser;
+mod process;
 mod scratch;
 mod search;
 mod serve;
@@ -57,6 +61,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 use peerage_server::logging::{self, LogFormat};
 
 use failure::Failure;
+use parser::Grammar;
+
+const GRAMMAR: Grammar = Grammar(Cli::command);
 
 /// The command line of `peerage`.
 #[derive(Parser, Debug)]
@@ -122,7 +129,7 @@ enum Command {
     /// Import keys and values from JSON, CSV, Redis or a Python KV Database
     Import(import::Import),
     /// Export keys and values as JSON lines, CSV or an RDB file of Redis
-    Export(data::export::Export),
+    Export(export::Export),
     /// Create, verify and restore backups of a whole cluster
     Backup(backup::BackupCommand),
     /// Show the cluster as a node sees it
@@ -152,13 +159,13 @@ enum Command {
     /// Install the model for search by meaning
     Model(search::model::ModelCommand),
     /// Check and show the settings that `serve` would use
-    Config(settings::command::ConfigCommand),
+    Config(serve::config::ConfigCommand),
     /// Generate a cluster secret
-    Secret(admin::secret::SecretCommand),
+    Secret(credentials::secret::SecretCommand),
     /// Create and list client authentication tokens
-    Token(admin::token::TokenCommand),
+    Token(credentials::token::TokenCommand),
     /// Create a CA and node certificates for TLS
-    Certs(admin::certs::CertsCommand),
+    Certs(credentials::certs::CertsCommand),
     /// Benchmark throughput, or test durability under kill -9
     Bench(bench::Bench),
     /// Run deterministic cluster simulations with fault injection
@@ -175,7 +182,7 @@ pub fn main() -> ExitCode {
     if let Some(refusal) = unsupported::refusal(&args) {
         return refusal.report();
     }
-    let cli = match parser::parse(args) {
+    let cli = match GRAMMAR.parse::<Cli>(args) {
         Ok(cli) => cli,
         Err(error) => {
             // Clap reports help and version as errors too, with exit code 0. If printing fails,
@@ -192,10 +199,10 @@ pub fn main() -> ExitCode {
 impl Command {
     fn run(self) -> Result<(), Failure> {
         match self {
-            Self::Serve(command) => command.run(),
+            Self::Serve(command) => command.run(GRAMMAR),
             Self::Dev(command) => {
-                show_logs("error", LogFormat::Text)?;
-                command.run()
+                process::show_logs("error", LogFormat::Text)?;
+                command.run(GRAMMAR)
             }
             Self::Get(command) => command.run(),
             Self::Set(command) => command.run(),
@@ -229,49 +236,10 @@ impl Command {
             Self::Certs(command) => command.run(),
             Self::Bench(command) => command.run(),
             Self::Sim(command) => command.run(),
-            Self::Completions(command) => command.run(),
-            Self::Man(command) => command.run(),
+            Self::Completions(command) => command.run(GRAMMAR),
+            Self::Man(command) => command.run(GRAMMAR),
         }
     }
-}
-
-/// Environment variables without a flag: the log filter, test settings and credentials.
-const OWN_VARIABLES: [&str; 7] = [
-    "PEERAGE_LOG",
-    "PEERAGE_MEDIUM",
-    "PEERAGE_FULL",
-    "PEERAGE_KEEP",
-    "PEERAGE_TEST_SEED",
-    admin::secret::VARIABLE,
-    admin::token::VARIABLE,
-];
-
-/// Warns about unknown `PEERAGE_*` variables, because a typo would otherwise go unnoticed.
-fn warn_of_unknown_variables() {
-    let known = known_variables(Cli::command());
-    for (name, _) in std::env::vars_os() {
-        let Some(name) = name.to_str().filter(|name| name.starts_with("PEERAGE_")) else {
-            continue;
-        };
-        if !known.iter().any(|known| known == name) {
-            logging::warning(&format!("ignoring unknown environment variable {name}"));
-        }
-    }
-}
-
-fn known_variables(mut cli: clap::Command) -> Vec<String> {
-    let mut known = OWN_VARIABLES.map(String::from).to_vec();
-    for command in cli.get_subcommands_mut() {
-        let variables = command.get_arguments().filter_map(clap::Arg::get_env);
-        known.extend(variables.map(|name| name.to_string_lossy().into_owned()));
-    }
-    known
-}
-
-/// Log lines go to stderr, at `level` unless `PEERAGE_LOG` says otherwise.
-fn show_logs(level: &str, format: LogFormat) -> Result<(), Failure> {
-    logging::install(level, format)
-        .map_err(|error| Failure::Failed(format!("cannot start the threads for logging: {error}")))
 }
 
 #[cfg(test)]
@@ -280,8 +248,8 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        parser::definition().debug_assert();
-        short_help::shorten(parser::definition()).debug_assert();
+        GRAMMAR.definition().debug_assert();
+        short_help::shorten(GRAMMAR.definition()).debug_assert();
     }
 
     #[test]
@@ -295,7 +263,7 @@ mod tests {
 
     #[test]
     fn every_flag_of_serve_has_its_variable() {
-        let known = known_variables(Cli::command());
+        let known = serve::variables::known(GRAMMAR);
         let mut cli = Cli::command();
         let serve = cli.find_subcommand_mut("serve").unwrap();
         for flag in serve.get_arguments().filter_map(clap::Arg::get_long) {

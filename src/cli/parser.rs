@@ -6,35 +6,53 @@ use std::ffi::OsString;
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
+use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use peerage_core::config::Config;
 
-use super::{Cli, search, short_help};
+use super::{search, short_help};
 
-/// Every command with its arguments.
-pub(super) fn definition() -> Command {
-    with_habits(Cli::command())
-}
+/// Builds the tree of all commands. A command that needs the tree is given this, so that it does
+/// not depend on all the others.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grammar(pub(super) fn() -> Command);
 
-/// Parses the arguments of the process.
-pub(super) fn parse(mut args: Vec<OsString>) -> Result<Cli, Error> {
-    let mut matches = matches_of(definition(), &args)?;
-    if let Some(addr) = host_and_port(innermost(&matches).1)? {
-        let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
-        args.insert(end, format!("--addr={addr}").into());
-        matches = matches_of(definition(), &args)?;
+impl Grammar {
+    /// Every command with its arguments.
+    pub(super) fn definition(self) -> Command {
+        with_habits((self.0)())
     }
-    Cli::from_arg_matches_mut(&mut matches)
-}
 
-/// Parses the words that follow `peerage`, and ignores the environment.
-pub(super) fn matches(words: &[String]) -> Result<ArgMatches, Error> {
-    fn without_variables(command: Command) -> Command {
-        command.mut_args(|arg| arg.env(None)).mut_subcommands(without_variables)
+    /// Parses the arguments of the process.
+    pub(super) fn parse<T: FromArgMatches>(self, mut args: Vec<OsString>) -> Result<T, Error> {
+        let mut matches = self.matches_of(self.definition(), &args)?;
+        if let Some(addr) = host_and_port(innermost(&matches).1)? {
+            let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
+            args.insert(end, format!("--addr={addr}").into());
+            matches = self.matches_of(self.definition(), &args)?;
+        }
+        T::from_arg_matches_mut(&mut matches)
     }
-    let mut args = vec![OsString::from("peerage")];
-    args.extend(words.iter().map(OsString::from));
-    matches_of(without_variables(definition()), &args)
+
+    /// Parses the words that follow `peerage`, and ignores the environment.
+    pub(super) fn matches(self, words: &[String]) -> Result<ArgMatches, Error> {
+        fn without_variables(command: Command) -> Command {
+            command.mut_args(|arg| arg.env(None)).mut_subcommands(without_variables)
+        }
+        let mut args = vec![OsString::from("peerage")];
+        args.extend(words.iter().map(OsString::from));
+        self.matches_of(without_variables(self.definition()), &args)
+    }
+
+    fn matches_of(self, command: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
+        let mut args = args.to_vec();
+        search::protect_conditions(&mut args);
+        command.try_get_matches_from(&args).map_err(|error| {
+            let is_short = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+                || error.kind() == ErrorKind::DisplayHelp && args.iter().any(|arg| arg == "-h");
+            let short = || short_help::shorten(self.definition()).try_get_matches_from(&args).err();
+            is_short.then(short).flatten().unwrap_or(error)
+        })
+    }
 }
 
 /// The full name of the chosen command, such as `cluster wait`, and its arguments.
@@ -53,17 +71,6 @@ pub(super) fn is_choice(arg: &Arg) -> bool {
     arg.get_action().takes_values()
         && !arg.get_possible_values().is_empty()
         && arg.get_value_parser().type_id() != ValueParser::string().type_id()
-}
-
-fn matches_of(command: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
-    let mut args = args.to_vec();
-    search::protect_conditions(&mut args);
-    command.try_get_matches_from(&args).map_err(|error| {
-        let is_short = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-            || error.kind() == ErrorKind::DisplayHelp && args.iter().any(|arg| arg == "-h");
-        let short = || short_help::shorten(definition()).try_get_matches_from(&args).err();
-        is_short.then(short).flatten().unwrap_or(error)
-    })
 }
 
 fn with_habits(mut command: Command) -> Command {

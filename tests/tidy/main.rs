@@ -13,6 +13,7 @@ mod shard_layers;
 #[path = "../harness/rust/size.rs"]
 mod size;
 mod source;
+mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

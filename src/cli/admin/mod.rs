@@ -3,15 +3,12 @@
 pub(super) mod bucket;
 mod bucket_fields;
 mod bucket_removal;
-pub(super) mod certs;
 pub(super) mod cluster;
 mod conversion;
 mod ledgers;
 pub(super) mod policy;
 mod ring_shares;
-pub(super) mod secret;
 pub(super) mod status;
-pub(super) mod token;
 pub(super) mod top;
 pub(super) mod verify;
 mod verify_trees;

@@ -11,11 +11,11 @@ use serde_json::json;
 
 use super::{ledgers, verify_trees};
 use crate::cli::client::{Client, ClientFlags};
-use crate::cli::data::pages;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Format, Printer};
+use crate::tools::pages;
 
 /// Partitions per request.
 const PAGE: u64 = 256;

@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use peerage_client::Call;
 use peerage_core::limits::PAGE_KEYS_MAX;
 
-use crate::cli::backup::retry;
 use crate::cli::client::Client;
-use crate::cli::data::pages::{self, FullPage};
-use crate::cli::data::{parts, salvage};
+use crate::cli::data::salvage;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
+use crate::tools::client::retry;
+use crate::tools::pages::{self, FullPage};
+use crate::tools::parts;
 
 /// The bucket and key of each damaged collection.
 pub(super) fn damaged(client: &mut Client) -> Result<Vec<(String, Vec<u8>)>, Failure> {

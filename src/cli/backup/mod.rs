@@ -1,27 +1,9 @@
-//! `backup`: copies a running cluster into one file, checks such a file, and restores it.
-//!
-//! All of them stream, and use only the newline-JSON protocol. `file.rs` and `keys.rs` have the
-//! format, and docs/backup.md the guarantees. `follow/` writes a continuous backup, and
-//! `directory/` reads one.
+//! `backup`: the arguments and the output of its four commands.
 
-mod bucket;
-mod copy;
 mod create;
-mod cut;
-pub(super) mod directory;
-mod file;
 mod follow;
-#[cfg(test)]
-mod fuzz;
-mod job;
-mod keys;
-pub(super) mod level;
-mod output;
-pub(super) mod rdb;
 mod restore;
-pub(super) mod retry;
-mod snapshots;
-mod status;
+mod time;
 mod verify;
 
 use clap::{Args, Subcommand};

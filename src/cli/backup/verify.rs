@@ -1,23 +1,16 @@
-//! `backup verify`, and the pass over a backup that it shares with `backup restore`.
+//! `backup verify`: checks a backup, and lists its buckets.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use clap::Args;
-use peerage_core::api::is_bucket_name;
-use serde::{Deserialize, Serialize};
 
-use super::bucket::Bucket;
-use super::file::{Damage, FrameReader, Kind};
-use super::keys;
-use crate::cli::data::pages::Stored;
-use crate::cli::data::parts::Part;
 use crate::cli::failure::Failure;
-use crate::cli::output::progress::Progress;
-use crate::cli::output::text::{counted, utc};
+use crate::cli::host;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::cli::settings::home;
+use crate::tools::backup;
+use crate::tools::backup::verify::Contents;
 
 /// Arguments of `backup verify`.
 #[derive(Args, Debug)]
@@ -33,224 +26,23 @@ pub(super) struct Verify {
     addr: Vec<String>,
 }
 
-/// The payload of the `Header` frame.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Header {
-    /// The version of Peerage that wrote it.
-    pub(super) version: String,
-    /// The id of the cluster.
-    pub(super) cluster: String,
-    /// When the backup began, by the cluster's clock, in milliseconds since the Unix epoch.
-    pub(super) started_ms: u64,
-}
-
-/// What a backup holds.
-#[derive(Debug)]
-pub(super) struct Contents {
-    pub(super) header: Header,
-    pub(super) buckets: Vec<(Bucket, Counts)>,
-    /// The damaged collections that a restore point lacks, by bucket and key. A file names none.
-    pub(super) damaged: Vec<(String, Vec<u8>)>,
-}
-
-/// The keys of one bucket, counted.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
-    pub(super) keys: u64,
-    pub(super) with_siblings: u64,
-    pub(super) with_ttl: u64,
-    /// Keys that are not strings.
-    pub(super) typed: u64,
-}
-
-/// A backup that is being read.
-pub(super) struct Reader<R> {
-    frames: FrameReader<R>,
-    /// What has been read so far.
-    pub(super) contents: Contents,
-    /// The part that must come next, with its key.
-    expected: Option<(Part, Vec<u8>)>,
-}
-
-/// The records of one frame.
-pub(super) struct Block {
-    /// The index of their bucket.
-    pub(super) bucket: usize,
-    pub(super) records: Vec<Stored>,
-    /// Set if there is one record, whose value is a part of a collection.
-    pub(super) part: Option<Part>,
-}
-
 impl Verify {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let checked = if self.path == Path::new("-") {
-            check(io::stdin().lock(), None)
-        } else if self.path.is_dir() {
-            Ok(super::directory::verify(&self.path)?)
-        } else {
-            let file = open(&self.path)?;
-            check(&file, file.metadata().ok().map(|about| about.len()))
-        };
-        let path = self.path.display();
-        let contents = checked.map_err(|why| Failure::Failed(format!("{path}: {why}")))?;
-        eprintln!("verify: {path} is intact: {}", contents.summary());
-        contents.show(self.output.unwrap_or_else(Format::default_for_stdout))
+        let contents = backup::check(&host::system(), &self.path)?;
+        eprintln!("verify: {} is intact: {}", self.path.display(), contents.summary());
+        show(&contents, self.output.unwrap_or_else(Format::default_for_stdout))
     }
 }
 
-/// Opens a backup.
-pub(super) fn open(path: &Path) -> Result<File, Failure> {
-    let cannot = |error| Failure::Usage(format!("cannot open {}: {error}", path.display()));
-    File::open(path).map_err(cannot)
-}
-
-/// Reads a whole backup of `length` bytes, and returns what it holds.
-pub(super) fn check(input: impl Read, length: Option<u64>) -> Result<Contents, Damage> {
-    let progress = Progress::start("verify", length);
-    let read = || {
-        let mut reader = Reader::new(input)?;
-        while let Some(Block { records, part, .. }) = reader.next()? {
-            let keys = if part.is_none_or(Part::is_first) { records.len() } else { 0 };
-            progress.reach(keys as u64, reader.frames.position());
-        }
-        Ok(reader.contents)
-    };
-    let contents = read();
-    progress.finish();
-    contents
-}
-
-impl<R: Read> Reader<BufReader<R>> {
-    pub(super) fn new(input: R) -> Result<Self, Damage> {
-        let mut frames = FrameReader::new(BufReader::new(input))?;
-        let (kind, payload) = frames.read()?;
-        if kind == Kind::Continuous {
-            return Err(Damage::Continuous);
-        }
-        let header = serde_json::from_slice(&payload).ok().filter(|_| kind == Kind::Header);
-        let header = header.ok_or_else(|| frames.malformed())?;
-        Ok(Self { frames, contents: Contents::new(header), expected: None })
+/// Prints a row for each bucket.
+pub(super) fn show(contents: &Contents, format: Format) -> Result<(), Failure> {
+    let columns = &["bucket", "keys", "with_siblings", "with_ttl", "hashes_and_sets"];
+    let mut printer = Printer::new(format, columns, io::stdout().lock());
+    for (bucket, counts) in &contents.buckets {
+        let numbers = [counts.keys, counts.with_siblings, counts.with_ttl, counts.typed];
+        let mut row = vec![Cell::Text(bucket.name.clone())];
+        row.extend(numbers.map(Cell::Number));
+        printer.row(&row).map_err(Failure::output)?;
     }
-
-    /// The next records; `None` at the end of the backup.
-    pub(super) fn next(&mut self) -> Result<Option<Block>, Damage> {
-        loop {
-            let (kind, payload) = self.frames.read()?;
-            let malformed = || self.frames.malformed();
-            match kind {
-                Kind::Part => return self.read_part(&payload).map(Some),
-                _ if self.expected.is_some() => return Err(self.frames.missing_part()),
-                Kind::Header | Kind::Continuous => return Err(malformed()),
-                Kind::Bucket => {
-                    let bucket = serde_json::from_slice::<Bucket>(&payload).ok();
-                    let bucket = bucket.filter(|it| is_bucket_name(&it.name));
-                    self.contents.begin(bucket.ok_or_else(malformed)?);
-                }
-                Kind::Keys | Kind::Level3Keys => {
-                    let index = self.contents.buckets.len().checked_sub(1).ok_or_else(malformed)?;
-                    let records = keys::decode(&payload).ok_or_else(malformed)?;
-                    self.contents.add(&records);
-                    return Ok(Some(Block { bucket: index, records, part: None }));
-                }
-                Kind::End => return Ok(None),
-            }
-        }
-    }
-
-    fn read_part(&mut self, payload: &[u8]) -> Result<Block, Damage> {
-        let found = self.contents.buckets.len().checked_sub(1).zip(keys::decode_part(payload));
-        let (bucket, (part, record)) = found.ok_or_else(|| self.frames.malformed())?;
-        let expected = self.expected.take();
-        if !expected.map_or(part.is_first(), |(next, key)| next == part && key == record.key) {
-            return Err(self.frames.missing_part());
-        }
-        self.expected = part.next().map(|next| (next, record.key.clone()));
-        self.contents.add_part(part, &record);
-        Ok(Block { bucket, records: vec![record], part: Some(part) })
-    }
-}
-
-impl Contents {
-    pub(super) fn new(header: Header) -> Self {
-        Self { header, buckets: Vec::new(), damaged: Vec::new() }
-    }
-
-    /// Starts the next bucket.
-    pub(super) fn begin(&mut self, bucket: Bucket) {
-        self.buckets.push((bucket, Counts::default()));
-    }
-
-    /// Counts records of the last bucket.
-    pub(super) fn add(&mut self, records: &[Stored]) {
-        let (_, counts) = self.buckets.last_mut().expect("keys follow their bucket");
-        for record in records {
-            let versions = || std::iter::once(&record.shown).chain(&record.siblings);
-            counts.keys += 1;
-            counts.with_siblings += u64::from(!record.siblings.is_empty());
-            counts.with_ttl += u64::from(versions().any(|it| it.expires_ms.is_some()));
-            counts.typed += u64::from(record.shown.kind.is_some());
-        }
-    }
-
-    /// Counts a collection of the last bucket at its first part.
-    pub(super) fn add_part(&mut self, part: Part, record: &Stored) {
-        if part.is_first() {
-            self.add(std::slice::from_ref(record));
-        }
-    }
-
-    /// The number of keys in all buckets.
-    pub(super) fn keys(&self) -> u64 {
-        self.buckets.iter().map(|(_, counts)| counts.keys).sum()
-    }
-
-    /// One line about the backup.
-    pub(super) fn summary(&self) -> String {
-        let Header { cluster, started_ms, .. } = &self.header;
-        let (keys, buckets) = (counted(self.keys(), "key"), counted(self.buckets.len(), "bucket"));
-        format!("{keys} in {buckets}, from cluster {cluster} at {}", utc(*started_ms))
-    }
-
-    /// Prints a row for each bucket.
-    pub(super) fn show(&self, format: Format) -> Result<(), Failure> {
-        let columns = &["bucket", "keys", "with_siblings", "with_ttl", "hashes_and_sets"];
-        let mut printer = Printer::new(format, columns, io::stdout().lock());
-        for (bucket, counts) in &self.buckets {
-            let numbers = [counts.keys, counts.with_siblings, counts.with_ttl, counts.typed];
-            let mut row = vec![Cell::Text(bucket.name.clone())];
-            row.extend(numbers.map(Cell::Number));
-            printer.row(&row).map_err(Failure::output)?;
-        }
-        printer.end().map(drop).map_err(Failure::output)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::backup::file::FrameWriter;
-    use crate::cli::data::pages::Version;
-
-    fn check_parts(numbers: &[u64]) -> Result<Contents, Damage> {
-        let mut file = Vec::new();
-        let mut frames = FrameWriter::new(&mut file).unwrap();
-        frames.write(Kind::Header, br#"{"version":"1","cluster":"c","started_ms":1}"#).unwrap();
-        frames.write(Kind::Bucket, br#"{"name":"db1","settings":null}"#).unwrap();
-        let shown = Version { kind: Some("set".into()), expires_ms: None, value: b"[]".into() };
-        let record = Stored { key: b"k".into(), shown, siblings: Vec::new() };
-        for &number in numbers {
-            let payload = keys::encode_part(Part { number, count: 3 }, &record);
-            frames.write(Kind::Part, &payload).unwrap();
-        }
-        frames.finish().unwrap();
-        check(&file[..], None)
-    }
-
-    #[test]
-    fn a_missing_part_is_noticed_although_the_checksums_pass() {
-        assert_eq!(check_parts(&[1, 2, 3]).unwrap().keys(), 1);
-        for numbers in [&[2, 3][..], &[1, 3], &[1, 2], &[1, 2, 2, 3], &[1, 1, 2, 3]] {
-            assert!(matches!(check_parts(numbers), Err(Damage::MissingPart(_))), "{numbers:?}");
-        }
-    }
+    printer.end().map(drop).map_err(Failure::output)
 }

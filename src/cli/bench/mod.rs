@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use tokio::time::Duration;
 
 use super::failure::Failure;
-use super::serve::{self, StopSignals};
+use super::process::{self, StopSignals};
 
 /// Arguments of `bench`.
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ const TICK: Duration = Duration::from_millis(200);
 
 impl Bench {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let runtime = serve::runtime()?;
+        let runtime = process::runtime()?;
         runtime.block_on(async {
             // Catch signals, so that nodes and directories are cleaned up on Ctrl-C too.
             let mut signals = StopSignals::new()?;

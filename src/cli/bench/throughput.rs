@@ -18,15 +18,14 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use tokio::time::interval;
 
-use super::TICK;
-use super::machine;
 use super::nodes::{NodeFlags, Nodes};
-use crate::cli::client::parse_addr;
+use super::{TICK, machine};
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::load::{self, Count, Json, Mix, Plan, Resp, Tally, Wire};
+use crate::tools::client::parse_addr;
 
 /// Pipeline depth while preloading keys.
 const FILL_PIPELINE: usize = 64;

@@ -8,14 +8,14 @@ use peerage_client::Call;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits;
 
-use super::json_lines;
-use super::json_lines::{Line, Schema, Values};
 use super::request_id::IdFlag;
-use crate::cli::client::{ClientFlags, WriteLevel};
+use crate::cli::client::{ClientFlags, WriteFlags};
 use crate::cli::failure::Failure;
-use crate::cli::import::input::Input;
+use crate::cli::host;
 use crate::cli::output::text::{self, counted};
 use crate::cli::output::{Cell, Printer};
+use crate::tools::import::input::Input;
+use crate::tools::json_lines::{self, Line, Schema, Values};
 
 /// Arguments of `bulk`.
 #[derive(Args, Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Bulk {
     #[command(flatten)]
     id: IdFlag,
     #[command(flatten)]
-    level: WriteLevel,
+    level: WriteFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -52,8 +52,11 @@ pub(crate) struct Bulk {
 impl Bulk {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let values = Values::from_flag(self.json_values);
-        let lines =
-            read_batch(Input::open(&self.file, None)?, values, self.client.bucket.as_ref())?;
+        let lines = read_batch(
+            Input::open(&host::system(), &self.file, None)?,
+            values,
+            self.client.bucket.as_ref(),
+        )?;
         let client = ClientFlags { bucket: lines[0].bucket.clone(), ..self.client.clone() };
         let call = self.id.apply(self.level.apply(Call::bulk_set(&lines)))?;
         let call = if self.isolated { call.text("require", "isolated") } else { call };

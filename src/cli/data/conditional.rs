@@ -8,7 +8,7 @@ use peerage_client::{Answer, Call};
 
 use super::argument;
 use super::request_id::IdFlag;
-use crate::cli::client::{ClientFlags, WriteLevel};
+use crate::cli::client::{ClientFlags, WriteFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
 
@@ -37,7 +37,7 @@ pub(crate) struct Incr {
     #[command(flatten)]
     id: IdFlag,
     #[command(flatten)]
-    level: WriteLevel,
+    level: WriteFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Append {
     #[command(flatten)]
     id: IdFlag,
     #[command(flatten)]
-    level: WriteLevel,
+    level: WriteFlags,
     #[command(flatten)]
     client: ClientFlags,
 }

@@ -6,17 +6,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use peerage_client::{Answer, Call};
-use peerage_core::api::collection;
-use peerage_core::api::collection::KindExt;
+use peerage_core::api::collection::{self, KindExt};
 use peerage_core::limits;
 
 use super::argument;
 use super::conditional::{DelCondition, SetCondition, show_previous};
-use super::parts::{self, Limits, Part, Upload};
 use super::request_id::IdFlag;
-use crate::cli::client::{Client, ClientFlags, ReadLevel, WriteLevel};
+use crate::cli::client::{Client, ClientFlags, ReadFlags, WriteFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer, text};
+use crate::tools::parts::{self, Limits, Part, Upload};
 
 /// Arguments of `get`.
 #[derive(Args, Debug)]
@@ -39,7 +38,7 @@ pub(crate) struct Get {
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
-    level: ReadLevel,
+    level: ReadFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -92,7 +91,7 @@ pub(crate) struct Set {
     #[command(flatten)]
     id: IdFlag,
     #[command(flatten)]
-    level: WriteLevel,
+    level: WriteFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -126,7 +125,7 @@ pub(crate) struct Del {
     #[command(flatten)]
     id: IdFlag,
     #[command(flatten)]
-    level: WriteLevel,
+    level: WriteFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -148,7 +147,7 @@ pub(crate) struct Mget {
     #[arg(long)]
     base64: bool,
     #[command(flatten)]
-    level: ReadLevel,
+    level: ReadFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -261,7 +260,12 @@ impl Set {
             let limits = Limits::of(&mut client)?;
             if limits.needs_parts(self.client.bucket.as_deref(), &text) {
                 let address = |call| self.with_ttl(self.level.apply(call));
-                let mut upload = Upload::new((self.client.bucket.as_deref(), &key), kind, &limits)?;
+                let mut upload = Upload::new(
+                    &client.host,
+                    (self.client.bucket.as_deref(), &key),
+                    kind,
+                    &limits,
+                )?;
                 while !text.is_empty() {
                     upload.write(&mut client, &text, &address)?;
                     text = read()?;
@@ -350,7 +354,7 @@ fn decoded(keys: &[OsString], is_base64: bool) -> Result<Vec<Vec<u8>>, Failure> 
 fn read_many(
     client: &mut Client,
     keys: &[Vec<u8>],
-    level: &ReadLevel,
+    level: &ReadFlags,
 ) -> Result<Vec<Option<Vec<u8>>>, Failure> {
     let answer = client.call(&level.apply(Call::mget(keys)))?;
     let values = answer.optional_values().map_err(Failure::unreadable)?;

@@ -3,12 +3,9 @@
 pub(super) mod argument;
 pub(super) mod bulk;
 pub(super) mod conditional;
-pub(super) mod export;
-pub(super) mod json_lines;
+pub(super) mod filter;
 pub(super) mod keys;
 pub(super) mod outcome;
-pub(super) mod pages;
-pub(super) mod parts;
 pub(super) mod request_id;
 mod rows;
 pub(super) mod salvage;

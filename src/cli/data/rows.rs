@@ -12,11 +12,10 @@ use std::io::{self, StdoutLock};
 
 use peerage_core::api::collection::{Kind, KindExt};
 
-use super::json_lines::{PART_FIELD, Record};
-use super::pages::Content;
-use super::parts::Part;
-use crate::cli::import::TYPE_COLUMN;
+use super::filter::Content;
 use crate::cli::output::{Cell, Format, Printer};
+use crate::tools::json_lines::{PART_FIELD, Record, TYPE_COLUMN};
+use crate::tools::parts::Part;
 
 const COLUMNS: [&str; 4] = ["key", "value", TYPE_COLUMN, PART_FIELD];
 /// Most memory for rows that wait, in bytes. A longer table gets the columns for types.

@@ -8,11 +8,11 @@ use peerage_client::{Answer, Call};
 use peerage_core::api::collection::Kind;
 
 use super::argument;
-use super::parts::{self, Attempt, Limits, Upload};
-use crate::cli::backup::retry;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Printer};
+use crate::tools::client::retry;
+use crate::tools::parts::{self, Attempt, Limits, Upload};
 
 /// Arguments of `salvage`.
 #[derive(Args, Debug)]
@@ -56,8 +56,9 @@ impl Salvage {
         let Attempt::Complete(Some(found)) = parts::read_parts(client, &key, &first)? else {
             return Err(refusal("the key was replaced or deleted meanwhile"));
         };
+        let limits = Limits::of(client)?;
         let mut upload =
-            Upload::new((self.client.bucket.as_deref(), &new_key), &kind, &Limits::of(client)?)?;
+            Upload::new(&client.host, (self.client.bucket.as_deref(), &new_key), &kind, &limits)?;
         found.each(|_, part| match &part.value[..] {
             b"[]" | b"{}" => Err(refusal("no element is left")),
             text => upload.write(client, text, &|call| call),

@@ -3,14 +3,15 @@
 use clap::Args;
 use peerage_core::limits;
 
-use super::json_lines::Record;
-use super::pages::{self, Content, Filter, Large};
-use super::parts::{self, Part};
+use super::filter::{self, Content, Filter};
 use super::rows::Rows;
-use crate::cli::client::{ClientFlags, ReadLevel};
+use crate::cli::client::{ClientFlags, ReadFlags};
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
 use crate::cli::output::text::counted;
+use crate::tools::json_lines::Record;
+use crate::tools::pages::Large;
+use crate::tools::parts::{self, Part};
 
 /// Arguments of `scan`.
 #[derive(Args, Debug)]
@@ -37,7 +38,7 @@ pub(crate) struct Scan {
     #[arg(long)]
     values: bool,
     #[command(flatten)]
-    level: ReadLevel,
+    level: ReadFlags,
     #[command(flatten)]
     client: ClientFlags,
 }
@@ -51,7 +52,7 @@ impl Scan {
         let next = loop {
             let limit = left.min(limits::PAGE_KEYS_MAX as u64);
             let part = (cursor, limit);
-            let page = pages::page(&mut client, &self.filter, &self.level, content, part)?;
+            let page = filter::page(&mut client, &self.filter, &self.level, content, part)?;
             left = left.saturating_sub(page.records.len() as u64);
             for (index, record) in page.records.into_iter().enumerate() {
                 let mut print = |part: Part, value| {

@@ -66,7 +66,7 @@ impl Watch {
             let text = "the output of watch has no end; use -o table or -o jsonl";
             return Err(Failure::Usage(String::from(text)));
         }
-        let client = self.client.client()?;
+        let client = self.client.sockets()?;
         let prefix = self.prefix.as_ref().map(|it| argument::bytes(it, self.base64)).transpose()?;
         let mut feed = client.changes().prefix(prefix.unwrap_or_default());
         if self.snapshot {

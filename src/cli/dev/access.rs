@@ -11,7 +11,7 @@ use peerage_core::config::Config;
 use peerage_server::Extras;
 
 use super::command_line::Variables;
-use crate::cli::admin::token;
+use crate::cli::credentials::token;
 use crate::cli::failure::Failure;
 
 pub(super) struct Access {

@@ -5,7 +5,7 @@
 //! command, or begins with `peerage`.
 
 use super::words::{self, Word};
-use crate::cli::parser;
+use crate::cli::parser::Grammar;
 
 /// The commands that always have a short form. That of `status` shows all nodes.
 const SHORT_FORMS: [&str; 7] = ["get", "set", "put", "del", "delete", "search", "explain"];
@@ -25,7 +25,7 @@ const STEPS: [(&str, &str); 10] = [
 ];
 
 /// The arguments that follow `peerage`, or `None` if the line is the prompt's own.
-pub(super) fn of(line: &str, names_node: bool) -> Option<Vec<String>> {
+pub(super) fn of(grammar: Grammar, line: &str, names_node: bool) -> Option<Vec<String>> {
     let words = words::split(line);
     let (name, rest) = words.split_first()?;
     let name = name.text.to_ascii_lowercase();
@@ -33,7 +33,7 @@ pub(super) fn of(line: &str, names_node: bool) -> Option<Vec<String>> {
         return Some(texts(rest).collect());
     }
     if name == "help" {
-        parser::definition().find_subcommand(&rest.first()?.text)?;
+        grammar.definition().find_subcommand(&rest.first()?.text)?;
         return Some(texts(rest).chain([String::from("-h")]).collect());
     }
     let has_short_form = SHORT_FORMS.contains(&name.as_str()) || name == "status" && !names_node;
@@ -42,7 +42,7 @@ pub(super) fn of(line: &str, names_node: bool) -> Option<Vec<String>> {
     }
     let start = STEPS.iter().find(|(step, _)| *step == name).map_or(name.as_str(), |step| step.1);
     let mut arguments: Vec<String> = start.split(' ').map(String::from).collect();
-    let definition = parser::definition();
+    let definition = grammar.definition();
     let command = definition.find_subcommand(&arguments[0])?;
     let is_set = command.get_name() == "set";
     let data = rest.iter().position(|word| is_option(command, word)).unwrap_or(rest.len());
@@ -61,7 +61,7 @@ pub(super) fn of(line: &str, names_node: bool) -> Option<Vec<String>> {
     // In `set job grep -w tea` and `set flag --get`, what looks like an option is data.
     let has_long = options.iter().any(|word| is_long_flag(word) && is_option(command, word));
     let has_operands = rest.len() > 1 + usize::from(is_set);
-    if has_long && has_operands || !options.is_empty() && parser::matches(&arguments).is_ok() {
+    if has_long && has_operands || !options.is_empty() && grammar.matches(&arguments).is_ok() {
         return Some(arguments);
     }
     if let Some(word) = rest.iter().find(|word| is_long_flag(word) && name != "status") {

@@ -19,10 +19,10 @@ use super::settings::Common;
 use super::sites::Sites;
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
+use crate::cli::host::Sockets;
 use crate::cli::scratch::{Directory, ports, spare_port};
-use crate::cli::serve::RedisMode;
 use crate::cli::serve::mode_settings::{ModeWord, too_many_members};
-use crate::cli::serve::{start_failure, status_line};
+use crate::cli::serve::{RedisMode, start_failure, status_line};
 
 /// Offset from a node's client port to its default HTTP port.
 const HTTP_PORT_OFFSET: u16 = 2_000;
@@ -169,7 +169,9 @@ impl Cluster {
         for node in self.running().filter(|_| self.is_new) {
             // Only the first call changes anything; the others return once their node knows.
             let timeout = Duration::from_millis(TIMEOUT_MS_MAX.into());
-            Client::wrap(self.client_of(node).with_timeout(timeout))?.call(&enable)?;
+            Sockets::wrap(self.client_of(node).with_timeout(timeout))?
+                .into_client()
+                .call(&enable)?;
         }
         Ok(())
     }
@@ -428,7 +430,7 @@ impl Cluster {
     /// A client that fails over across these nodes, or across all if there are none.
     pub(crate) fn client(&mut self, numbers: &[usize]) -> Result<Client, Failure> {
         let addrs = self.addrs(numbers)?;
-        Client::wrap(self.access.client(&addrs))
+        Sockets::wrap(self.access.client(&addrs)).map(Sockets::into_client)
     }
 
     fn client_of(&self, node: &Node) -> client::Client {

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::prompt::Reply;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::cli::parser;
+use crate::cli::parser::{self, Grammar};
 
 /// Stands for the context of the last `get --siblings` of a key, as in a scenario.
 const LAST_READ: &str = "last_read";
@@ -28,6 +28,7 @@ const WAIT_LIMIT: &str = "--timeout=60";
 pub(super) type Variables = Vec<(&'static str, OsString)>;
 
 pub(super) struct CommandLine {
+    pub(super) grammar: Grammar,
     /// Looked up at the start, because the path is lost once the binary is rebuilt.
     program: io::Result<PathBuf>,
     /// The context of the last read with siblings, by bucket and key.
@@ -44,8 +45,8 @@ struct Row {
 }
 
 impl CommandLine {
-    pub(super) fn new() -> Self {
-        Self { program: std::env::current_exe(), contexts: BTreeMap::new() }
+    pub(super) fn new(grammar: Grammar) -> Self {
+        Self { grammar, program: std::env::current_exe(), contexts: BTreeMap::new() }
     }
 
     pub(super) fn run(
@@ -53,7 +54,7 @@ impl CommandLine {
         mut arguments: Vec<String>,
         variables: Result<Variables, Failure>,
     ) -> Result<Reply, Failure> {
-        let matches = match parser::matches(&arguments) {
+        let matches = match self.grammar.matches(&arguments) {
             Ok(matches) => matches,
             Err(help) if help.exit_code() == 0 => return Ok(Reply::from(help.to_string())),
             Err(error) => return Err(Failure::Usage(error.to_string().trim_end().to_owned())),

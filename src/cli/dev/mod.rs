@@ -21,8 +21,10 @@ use peerage_server::logging;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
+use super::parser::Grammar;
+use super::process::{self, StopSignals};
+use super::serve;
 use super::serve::mode_settings::ModeWord;
-use super::serve::{self, StopSignals};
 use cluster::Cluster;
 use session::{Ended, Output};
 use sites::Sites;
@@ -93,8 +95,8 @@ pub(crate) struct Dev {
 }
 
 impl Dev {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
-        let runtime = serve::runtime()?;
+    pub(crate) fn run(&self, grammar: Grammar) -> Result<(), Failure> {
+        let runtime = process::runtime()?;
         // Catch signals from here on, so that the nodes shut down and the directory is removed.
         let mut signals = runtime.block_on(async { StopSignals::new() })?;
         let mut cluster = Cluster::new(self)?;
@@ -117,7 +119,7 @@ impl Dev {
         let reader = Arc::clone(&cluster);
         let keep = self.keep && !io::stdin().is_terminal();
         std::thread::spawn(move || {
-            let result = session::run(&reader, output);
+            let result = session::run(&reader, grammar, output);
             // The main thread may be stopping already.
             let _ = ended.send(result);
         });

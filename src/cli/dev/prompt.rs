@@ -15,7 +15,7 @@ use super::{arguments, ring};
 use crate::cli::admin::status;
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
-use crate::cli::{search, serve};
+use crate::cli::{process, search};
 
 const HELP: &str = "\
 Keys:
@@ -122,7 +122,7 @@ pub(super) fn execute(
     let mut cluster = cluster.lock().expect("no command panics");
     cluster.notice_removals();
     let (nodes, rest) = via(line, cluster.sites()).map_err(Failure::Usage)?;
-    if let Some(arguments) = arguments::of(rest, !nodes.is_empty()) {
+    if let Some(arguments) = arguments::of(command_line.grammar, rest, !nodes.is_empty()) {
         let variables = cluster.addrs(&nodes).map(|addrs| cluster.access().variables(&addrs));
         // A signal can stop the cluster while the command runs.
         drop(cluster);
@@ -149,7 +149,7 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
             })
         }
         Command::Restart(numbers) => {
-            let (numbers, runtime) = (cluster.those(&numbers, false), serve::runtime()?);
+            let (numbers, runtime) = (cluster.those(&numbers, false), process::runtime()?);
             numbers.iter().try_for_each(|&number| cluster.restart(number))?;
             let wait = |number| {
                 cluster.wait_until_ready(&runtime, Some(number))?;
@@ -181,15 +181,15 @@ fn perform(cluster: &mut Cluster, command: Command) -> Result<Reply, Failure> {
         Command::Heal => {
             cluster.heal();
             // Wait until the nodes notice, or the next command could still see the partition.
-            cluster.wait_until_ready(&serve::runtime()?, None)?;
+            cluster.wait_until_ready(&process::runtime()?, None)?;
             Ok(String::from("the network is healed\n"))
         }
         Command::Wait(None) => {
-            cluster.wait_until_ready(&serve::runtime()?, None)?;
+            cluster.wait_until_ready(&process::runtime()?, None)?;
             Ok(String::from("every running node answers\n"))
         }
         Command::Wait(Some(time)) => {
-            serve::pause(&serve::runtime()?, time);
+            process::pause(&process::runtime()?, time);
             Ok(String::new())
         }
         Command::Data { nodes, verb } => return access(cluster, &nodes, verb),

@@ -9,7 +9,7 @@ use super::cluster::{Cluster, name};
 use crate::cli::admin::cluster::progress::RingState;
 use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
-use crate::cli::serve;
+use crate::cli::process;
 
 /// Longest wait for a change. It goes on after that.
 const DONE_WITHIN: Duration = Duration::from_mins(2);
@@ -57,7 +57,7 @@ fn wait(
     cluster: &mut Cluster,
     mut is_done: impl FnMut(&mut Cluster, &RingState) -> bool,
 ) -> Result<String, Failure> {
-    let (runtime, started) = (serve::runtime()?, Instant::now());
+    let (runtime, started) = (process::runtime()?, Instant::now());
     let mut unblocked = started;
     loop {
         let ring = RingState::of(&cluster.client(&[])?.call(&Call::read("STATUS"))?)?;
@@ -74,6 +74,6 @@ fn wait(
             let lines = [pending.join("\n"), cluster.status()].join("\n");
             return Err(Failure::Failed(format!("not done yet:\n{}", lines.trim())));
         }
-        serve::pause(&runtime, POLL_INTERVAL);
+        process::pause(&runtime, POLL_INTERVAL);
     }
 }

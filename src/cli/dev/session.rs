@@ -20,6 +20,7 @@ use super::cluster::Cluster;
 use super::command_line::CommandLine;
 use super::prompt;
 use crate::cli::failure::Failure;
+use crate::cli::parser::Grammar;
 
 const PROMPT: &str = "dev> ";
 
@@ -50,18 +51,22 @@ pub(super) fn greet(cluster: &Cluster, output: Output) -> Result<(), Failure> {
 }
 
 /// Reads and runs commands until there are no more.
-pub(super) fn run(cluster: &Mutex<Cluster>, output: Output) -> Result<Ended, Failure> {
+pub(super) fn run(
+    cluster: &Mutex<Cluster>,
+    grammar: Grammar,
+    output: Output,
+) -> Result<Ended, Failure> {
     if io::stdin().is_terminal() && output == Output::Text {
-        run_terminal(cluster)
+        run_terminal(cluster, grammar)
     } else {
-        run_script(cluster, output)
+        run_script(cluster, grammar, output)
     }
 }
 
-fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
+fn run_terminal(cluster: &Mutex<Cluster>, grammar: Grammar) -> Result<Ended, Failure> {
     let failed = |error: ReadlineError| Failure::Failed(format!("terminal error: {error}"));
     let mut editor = DefaultEditor::new().map_err(failed)?;
-    let mut command_line = CommandLine::new();
+    let mut command_line = CommandLine::new(grammar);
     loop {
         match editor.readline(PROMPT) {
             Ok(line) => {
@@ -81,9 +86,13 @@ fn run_terminal(cluster: &Mutex<Cluster>) -> Result<Ended, Failure> {
 }
 
 /// Runs every line, and then fails if any was not understood.
-fn run_script(cluster: &Mutex<Cluster>, output: Output) -> Result<Ended, Failure> {
+fn run_script(
+    cluster: &Mutex<Cluster>,
+    grammar: Grammar,
+    output: Output,
+) -> Result<Ended, Failure> {
     let (mut ended, mut mistakes) = (Ended::EndOfInput, Vec::new());
-    let mut command_line = CommandLine::new();
+    let mut command_line = CommandLine::new(grammar);
     for (line, number) in io::stdin().lock().lines().zip(1_u64..) {
         let line = line.map_err(|error| Failure::Failed(format!("cannot read stdin: {error}")))?;
         let line = line.trim_start_matches('\u{feff}');

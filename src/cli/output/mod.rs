@@ -32,14 +32,16 @@
 //! fields in the order in which `get` prints them.
 
 pub(super) mod progress;
-pub(super) mod spreadsheet;
-pub(super) mod text;
 
 use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell as TableCell, ContentArrangement, Table, presets};
 use peerage_server::logging;
+
+use super::failure::Failure;
+use crate::tools::spreadsheet;
+pub(super) use crate::tools::text;
 
 /// Values of `--output`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -258,6 +260,17 @@ fn csv_field(field: &str) -> String {
     } else {
         String::from(field)
     }
+}
+
+/// Prints one row of counts, as the summary of a command.
+pub(crate) fn print_counts(
+    format: Format,
+    columns: &'static [&'static str],
+    counts: &[u64],
+) -> Result<(), Failure> {
+    let mut printer = Printer::new(format, columns, io::stdout().lock());
+    let row: Vec<_> = counts.iter().copied().map(Cell::Number).collect();
+    printer.row(&row).and_then(|()| printer.end()).map(drop).map_err(Failure::output)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use clap::{Args, ValueEnum};
 use peerage_client::{AnswerExt, Call, Hit, Hits};
 use peerage_core::limits::{SEARCH_HITS_DEFAULT, SEARCH_HITS_MAX};
 
-use super::client::{ClientFlags, ReadLevel};
+use super::client::{ClientFlags, ReadFlags};
 use super::failure::Failure;
 use super::output::{Cell, Format, Printer, text};
 
@@ -76,7 +76,7 @@ pub(crate) struct Search {
     #[arg(long)]
     allow_partial: bool,
     #[command(flatten)]
-    level: ReadLevel,
+    level: ReadFlags,
     #[command(flatten)]
     client: ClientFlags,
 }

@@ -1,19 +1,22 @@
 //! `serve`: runs one node, from loading its settings to shutdown.
 
+mod choices;
 pub(super) mod client_limits;
 mod cluster_settings;
+pub(super) mod config;
 mod http_settings;
 pub(super) mod log_settings;
 pub(super) mod mode_settings;
 mod notification_settings;
+mod rdb;
 mod reload;
 mod seeds;
 pub(super) mod settings;
 mod slow_log_settings;
 mod tls_settings;
+pub(super) mod variables;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
 use peerage_core::api::Mode;
@@ -22,12 +25,12 @@ use peerage_core::cluster::{LayoutAdviceExt, LayoutSitesExt, Phase, View};
 use peerage_core::config::{Config, Durability};
 use peerage_server as server;
 use peerage_server::{Extras, Node, NodeExt, NodeOptions, StartError, logging};
-use tokio::runtime;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
+use super::credentials::{secret, token};
 use super::failure::Failure;
+use super::parser::Grammar;
+use super::process::{self, StopSignals};
 pub(crate) use cluster_settings::RedisMode;
 use cluster_settings::Requested;
 use reload::Reloader;
@@ -64,21 +67,15 @@ pub(crate) struct Serve {
     collection_page_bytes: Option<u16>,
 }
 
-/// SIGTERM and SIGINT.
-pub(crate) struct StopSignals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
 impl Serve {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
+    pub(crate) fn run(&self, grammar: Grammar) -> Result<(), Failure> {
         let mut loaded = self.settings.load()?;
         server::tune_allocator(&loaded.config);
-        super::show_logs("info", loaded.logs.format())?;
+        process::show_logs("info", loaded.logs.format())?;
         logging::set_level(loaded.logs.level());
-        super::warn_of_unknown_variables();
+        variables::warn_of_unknown(grammar);
         let options = credentials(&mut loaded)?;
-        let runtime = runtime()?;
+        let runtime = process::runtime()?;
         runtime.block_on(async {
             // Install the handlers first, so that a signal during log replay is not lost.
             let mut signals = StopSignals::new()?;
@@ -104,47 +101,11 @@ impl Serve {
 
 /// Reads the cluster secrets and the client tokens. A second secret goes into the extras.
 pub(super) fn credentials(loaded: &mut Loaded) -> Result<NodeOptions, Failure> {
-    let mut secrets = super::admin::secret::load(&loaded.config)?.into_iter();
+    let mut secrets = secret::load(&loaded.config)?.into_iter();
     let secret = secrets.next();
     loaded.extras.more_secrets = secrets.collect();
-    let tokens = super::admin::token::load(&loaded.config)?.map(Arc::new);
+    let tokens = token::load(&loaded.config)?.map(Arc::new);
     Ok(NodeOptions { secret, tokens, ..NodeOptions::default() })
-}
-
-/// A single-threaded runtime for the main thread, which only waits for events.
-pub(crate) fn runtime() -> Result<runtime::Runtime, Failure> {
-    runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::Failed(format!("cannot create the event loop: {error}")))
-}
-
-/// Blocks the main thread for a while.
-pub(crate) fn pause(runtime: &runtime::Runtime, time: Duration) {
-    let _ = runtime.block_on(async { timeout(time, std::future::pending::<()>()).await });
-}
-
-impl StopSignals {
-    /// Installs the handlers, so that these signals no longer terminate the process.
-    pub(crate) fn new() -> Result<Self, Failure> {
-        let catch = |kind| {
-            signal(kind).map_err(|error| {
-                Failure::Failed(format!("cannot install signal handlers: {error}"))
-            })
-        };
-        Ok(Self {
-            terminate: catch(SignalKind::terminate())?,
-            interrupt: catch(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
-    }
 }
 
 /// Converts a startup error, keeping its exit code.

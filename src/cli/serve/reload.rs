@@ -9,10 +9,10 @@ use peerage_server::{Node, NodeExt, logging};
 use serde_json::{Map, Value};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::config::effective;
 use super::settings::{Loaded, Settings};
-use crate::cli::admin::{secret, token};
+use crate::cli::credentials::{secret, token};
 use crate::cli::failure::Failure;
-use crate::cli::settings::command::effective;
 
 /// The SIGHUP handler.
 pub(super) struct Reloader {

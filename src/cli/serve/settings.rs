@@ -45,6 +45,7 @@ use peerage_core::config::{Config, Durability};
 use peerage_core::limits;
 use peerage_server::Extras;
 
+use super::choices;
 use super::client_limits::ClientSettings;
 use super::cluster_settings::{ClusterSettings, Requested};
 use super::http_settings::HttpSettings;
@@ -55,7 +56,7 @@ use super::slow_log_settings::SlowLogFlags;
 use super::tls_settings::TlsSettings;
 use crate::cli::failure::Failure;
 use crate::cli::search::model::SearchSettings;
-use crate::cli::settings::{choices, home, text_file, units};
+use crate::cli::settings::{home, text_file, units};
 
 /// Settings given as flags or environment variables.
 #[derive(Args, Clone, Debug, Default)]
@@ -274,7 +275,7 @@ impl DurabilityWord {
 
 /// Adds what every node needs, also one of `dev`: the writer of RDB files, and paths without `~`.
 pub(crate) fn complete(config: &mut Config, extras: &mut Extras) -> Result<(), Failure> {
-    extras.rdb_writer = Some(crate::cli::backup::rdb::write_in_node);
+    extras.rdb_writer = Some(super::rdb::write);
     let optional = [
         &mut config.cluster_secret_file,
         &mut config.tokens_file,

@@ -13,8 +13,7 @@ use super::summary::{Ran, Summary};
 use super::verdict;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
-use crate::cli::serve;
-use crate::cli::serve::StopSignals;
+use crate::cli::process::{self, StopSignals};
 
 /// Maximum number of failing seeds to report as they occur; the rest are only counted.
 const TOLD_MAX: usize = 10;
@@ -121,7 +120,7 @@ fn in_order<T: Send>(
 pub(super) fn stop_flag(told: &'static str) -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
-    let runtime = serve::runtime()?;
+    let runtime = process::runtime()?;
     let mut signals = runtime.block_on(async { StopSignals::new() })?;
     std::thread::spawn(move || {
         runtime.block_on(async {

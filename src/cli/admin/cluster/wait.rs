@@ -12,7 +12,7 @@ use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
 use crate::cli::output::text::counted;
-use crate::cli::serve;
+use crate::cli::process;
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -36,7 +36,7 @@ pub(crate) struct Wait {
 
 impl Wait {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let runtime = serve::runtime()?;
+        let runtime = process::runtime()?;
         let mut flags = self.client.outside_buckets();
         let mut client = flags.client()?;
         let started = Instant::now();
@@ -75,7 +75,7 @@ impl Wait {
                 eprintln!("{}", pending.join("\n"));
                 (next_report, reported) = (Instant::now() + REPORT_INTERVAL, pending);
             }
-            serve::pause(&runtime, POLL_INTERVAL);
+            process::pause(&runtime, POLL_INTERVAL);
         }
     }
 

@@ -13,12 +13,12 @@ use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use serde::Deserialize;
 
 use super::cluster::confirm;
-use crate::cli::backup::retry;
 use crate::cli::client::{Client, ClientFlags};
-use crate::cli::data::pages::databases;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::serve::RedisMode;
+use crate::tools::client::retry;
+use crate::tools::pages::databases;
 use room::Size;
 
 const POLL: Duration = Duration::from_millis(50);

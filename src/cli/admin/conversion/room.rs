@@ -9,9 +9,9 @@ use peerage_core::api::PlacedBucket;
 use peerage_core::hash::{BucketId, SLOTS};
 use serde_json::Value;
 
-use crate::cli::backup::retry;
 use crate::cli::client::{Client, ClientFlags};
 use crate::cli::failure::Failure;
+use crate::tools::client::retry;
 
 /// What a record takes in memory, with a TTL, and on the disk besides its key and value.
 const RECORD_MEMORY_BYTES: u64 = 60;

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::Ranking;
 use crate::cli::client::Client;
-use crate::cli::data::pages::databases;
 use crate::cli::failure::Failure;
 use crate::cli::output::Cell;
 use crate::cli::output::text::counted;
+use crate::tools::pages::databases;
 
 #[derive(Debug)]
 pub(super) struct Scan {

@@ -7,7 +7,7 @@ use std::io;
 use bytes::Bytes;
 use peerage_sim::rehearsal::keys::{GROUPS_MAX, KeyShape};
 
-use crate::cli::import::remote::{Reply, Server};
+use crate::tools::import::remote::{Reply, Server};
 
 const PIPELINE_KEYS: usize = 100;
 /// Each type, the command for its length, and the bytes that MEMORY USAGE adds for an element.

@@ -19,11 +19,13 @@ use serde_json::Value;
 
 use super::files;
 use super::run::print;
-use crate::cli::admin::token;
 use crate::cli::client::ClientFlags;
+use crate::cli::credentials::token;
 use crate::cli::failure::Failure;
-use crate::cli::import::remote::{Login, Server, TlsFlags};
+use crate::cli::host;
+use crate::cli::host::tls::TlsFlags;
 use crate::cli::output::text::counted;
+use crate::tools::import::remote::{Login, Server};
 
 /// The permissions of the scenario, and of the files that name keys.
 const PUBLIC: u32 = 0o666;
@@ -176,7 +178,7 @@ impl Init {
     fn login(&self) -> Result<Login, Failure> {
         let password = token::to_show(self.client.token_file.as_deref())?.map(String::into_bytes);
         let tls = self.client.tls_ca_file.as_deref().map(TlsFlags::trusting).transpose()?;
-        Ok(Login { user: None, password, tls })
+        Ok(Login { host: host::system(), user: None, password, tls })
     }
 
     fn write_traffic(

@@ -1,7 +1,8 @@
 //! Records the commands that all members receive, with one MONITOR connection to each.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use peerage_sim::rehearsal::Recording;
@@ -9,9 +10,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::{Instant, timeout};
 
 use crate::cli::failure::Failure;
-use crate::cli::import::remote::{Login, Reply, Server};
 use crate::cli::output::text::counted;
-use crate::cli::serve::{self, StopSignals};
+use crate::cli::process::{self, StopSignals};
+use crate::tools::import::remote::{Login, Reply, Server};
 
 /// A recording ends here, which leaves a run some room for steps.
 const COMMANDS_MAX: usize = 200_000;
@@ -64,7 +65,7 @@ pub(super) fn record(
         })?;
         monitors.push((name, monitor));
     }
-    let (runtime, intake) = (serve::runtime()?, &Intake::default());
+    let (runtime, intake) = (process::runtime()?, &Intake::default());
     let mut signals = runtime.block_on(async { StopSignals::new() })?;
     let (nodes, span) = (counted(monitors.len(), "node"), humantime::format_duration(time));
     eprintln!("recording {nodes} for {span}; Ctrl-C ends it early");

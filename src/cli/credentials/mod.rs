@@ -1,0 +1,5 @@
+//! Creates and reads cluster secrets, access tokens and certificates.
+
+pub(super) mod certs;
+pub(super) mod secret;
+pub(super) mod token;

@@ -1,0 +1,64 @@
+//! The directory of a continuous backup, and the data at each of its restore points.
+//!
+//! A *chain* is a full backup with the increments that follow it. Each of those files is a restore
+//! point, and never changes once it has its name.
+//!
+//! | where | what |
+//! | --- | --- |
+//! | `listing` | the names of the files, and which of them a time needs |
+//! | `state` | where the change feeds go on |
+//! | `records` | the format of a restore point |
+//! | `pages`, `delta` | copies of large collections; the difference between two pages |
+//! | `merge`, `sort` | turning a chain into an ordinary backup |
+
+mod delta;
+pub(super) mod listing;
+mod merge;
+pub(super) mod pages;
+pub(super) mod records;
+mod sort;
+pub(super) mod state;
+
+use std::io::{self, BufWriter, Seek};
+use std::path::Path;
+
+use super::verify::Contents;
+use crate::tools::failure::Failure;
+use crate::tools::host::{File, Host};
+use crate::tools::text::{counted, utc};
+use listing::Listing;
+
+/// The last restore point up to a time, or else the newest, as an ordinary backup in a temporary
+/// file. Also returns what that point holds.
+pub(crate) fn open_at(
+    host: &Host,
+    folder: &Path,
+    at_ms: Option<u64>,
+) -> Result<(File, Contents), Failure> {
+    let listing = Listing::read(host, folder)?;
+    let chain = listing.chain_at(at_ms.unwrap_or(u64::MAX))?;
+    let mut file = host.files.temporary(&host.files.temporary_folder()).map_err(no_scratch)?;
+    let contents = merge::write(host, folder, chain, BufWriter::new(&file))?;
+    file.rewind().map_err(no_scratch)?;
+    Ok((file, contents))
+}
+
+/// Checks every file, and merges every chain. Returns what the newest restore point holds.
+pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
+    let listing = Listing::read(host, folder)?;
+    let check = |at_ms: u64| merge::write(host, folder, listing.chain_at(at_ms)?, io::sink());
+    for point in listing.points.iter().skip(1).filter(|it| it.is_full) {
+        check(point.time_ms.saturating_sub(1))?;
+    }
+    let contents = check(u64::MAX)?;
+    listing.check_start()?;
+    let count = counted(listing.points.len(), "restore point");
+    let (first, last) = (utc(listing.points[0].time_ms), utc(contents.header.started_ms));
+    host.note(&format!("verify: {count} from {first} to {last}"));
+    Ok(contents)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
+fn no_scratch(error: io::Error) -> Failure {
+    Failure::Failed(format!("cannot use a temporary file: {error}; check the room in TMPDIR"))
+}

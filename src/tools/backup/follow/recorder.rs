@@ -1,0 +1,168 @@
+//! Writes the records of a restore point, and remembers what its chain holds.
+//!
+//! A [`Chain`] changes only by records, so reading the files after a crash gives the same one.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use crate::tools::backup::directory::pages::{Label, PageFile, Pages};
+use crate::tools::backup::directory::records::{
+    Op, Record, RecordWriter, Selected, Value, slot_of,
+};
+use crate::tools::backup::output::cannot_write;
+use crate::tools::backup::verify::Header;
+use crate::tools::failure::Failure;
+use crate::tools::host::{File, Host};
+use crate::tools::pages::Version;
+
+pub(super) struct Recorder<'a> {
+    pub(super) host: &'a Host,
+    writer: RecordWriter<'a>,
+    pub(super) chain: &'a mut Chain,
+    /// Whether a write has failed, so that the file may lack a record.
+    pub(super) is_broken: bool,
+}
+
+/// What the next increment builds on.
+pub(super) struct Chain {
+    pub(super) cluster: Option<String>,
+    /// The body of the last `Buckets` record.
+    pub(super) buckets: Vec<u8>,
+    selected: Selected,
+    /// The large collections of the selected bucket, and those of the others.
+    current: Collections,
+    others: BTreeMap<String, Collections>,
+    file: PageFile,
+}
+
+#[derive(Default)]
+struct Collections {
+    /// The heads from the feed whose pages may be missing.
+    pending: BTreeMap<Vec<u8>, Version>,
+    /// The corrections that have a head, or that hide a pending one.
+    corrected: BTreeMap<Vec<u8>, Option<Version>>,
+    /// Each with the name of its anchor.
+    copies: BTreeMap<Vec<u8>, (Vec<u8>, Pages)>,
+}
+
+impl<'a> Recorder<'a> {
+    pub(super) fn new(
+        host: &'a Host,
+        file: &'a File,
+        chain: &'a mut Chain,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            host,
+            writer: RecordWriter::new(file).map_err(cannot_write)?,
+            chain,
+            is_broken: false,
+        })
+    }
+
+    pub(super) fn write(&mut self, op: Op, key: &[u8], body: &[u8]) -> Result<(), Failure> {
+        let record = Record { op, key, body };
+        let written = self.writer.write(record).and_then(|()| self.chain.apply(record));
+        self.is_broken |= written.is_err();
+        written.map_err(cannot_write)
+    }
+
+    /// Names the bucket of the next records.
+    pub(super) fn select(&mut self, name: &str, is_single_partition: bool) -> Result<(), Failure> {
+        let selected = &self.chain.selected;
+        if selected.name == name && selected.is_single_partition == is_single_partition {
+            return Ok(());
+        }
+        self.write(Op::Bucket, name.as_bytes(), &[u8::from(is_single_partition)])
+    }
+
+    /// Begins a copy of a key's pages, unless there is one with this anchor.
+    pub(super) fn begin_pages(&mut self, key: &[u8], anchor: &[u8]) -> Result<(), Failure> {
+        let is_begun = self.chain.current.copies.get(key).is_some_and(|it| it.0 == anchor);
+        if is_begun { Ok(()) } else { self.write(Op::NewPages, key, anchor) }
+    }
+
+    pub(super) fn write_page(
+        &mut self,
+        key: &[u8],
+        label: Label,
+        page: &[u8],
+    ) -> Result<(), Failure> {
+        let body = self.chain.file.encode(self.chain.pages_of(key), label, page);
+        self.is_broken |= body.is_err();
+        body.map_err(cannot_write)?.map_or(Ok(()), |body| self.write(Op::Page, key, &body))
+    }
+
+    pub(super) fn finish(mut self, link: &[u8]) -> Result<(), Failure> {
+        self.write(Op::End, &[], link)?;
+        self.writer.finish().map_err(cannot_write)
+    }
+}
+
+impl Chain {
+    /// An empty chain, whose temporary file lies in `folder`.
+    pub(super) fn new(host: &Host, folder: &Path) -> Result<Self, Failure> {
+        Ok(Self {
+            cluster: None,
+            buckets: Vec::new(),
+            selected: Selected::default(),
+            current: Collections::default(),
+            others: BTreeMap::new(),
+            file: PageFile::new(host, folder).map_err(cannot_write)?,
+        })
+    }
+
+    pub(super) fn pages_of(&self, key: &[u8]) -> &Pages {
+        &self.current.copies.get(key).expect("the copy has begun").1
+    }
+
+    /// The heads at the cut whose pages may be missing, with their keys.
+    pub(super) fn heads_to_copy(&self, bucket: &str) -> Vec<(Vec<u8>, Version)> {
+        let is_selected = self.selected.name == bucket;
+        let found = if is_selected { Some(&self.current) } else { self.others.get(bucket) };
+        let Some(Collections { pending, corrected, .. }) = found else { return Vec::new() };
+        let unchanged = pending.iter().filter(|it| !corrected.contains_key(it.0));
+        let former = corrected.iter().filter_map(|(key, head)| Some((key, head.as_ref()?)));
+        unchanged.chain(former).map(|(key, head)| (key.clone(), head.clone())).collect()
+    }
+
+    pub(super) fn apply(&mut self, record: Record<'_>) -> io::Result<()> {
+        let Record { op, key, body } = record;
+        let Collections { pending, corrected, copies } = &mut self.current;
+        match op {
+            Op::Header => self.cluster = Some(serde_json::from_slice::<Header>(body)?.cluster),
+            Op::Buckets => self.buckets = body.into(),
+            Op::Bucket => {
+                let former = std::mem::replace(&mut self.selected, Selected::of(record));
+                self.others.insert(former.name, std::mem::take(&mut self.current));
+                self.current = self.others.remove(&self.selected.name).unwrap_or_default();
+            }
+            Op::Reset => {
+                let ranges: Vec<(u16, u16)> = serde_json::from_slice(body)?;
+                let bucket = self.selected.placed();
+                let stays = |slot: u16| ranges.iter().all(|it| slot < it.0 || it.1 < slot);
+                pending.retain(|key, _| stays(slot_of(bucket, key)));
+                copies.retain(|key, _| stays(slot_of(bucket, key)));
+            }
+            Op::Change => {
+                pending.remove(key);
+                pending.extend(Value::head_in(body).map(|head| (key.to_vec(), head)));
+            }
+            Op::Correction => {
+                let head = Value::head_in(body);
+                if head.is_some() || pending.contains_key(key) {
+                    corrected.insert(key.into(), head);
+                }
+            }
+            Op::NewPages => drop(copies.insert(key.into(), (body.into(), Pages::default()))),
+            Op::Page => self.file.apply(&mut copies.entry(key.into()).or_default().1, body)?,
+            Op::Cut | Op::End => {
+                for bucket in self.others.values_mut().chain([&mut self.current]) {
+                    let corrected = std::mem::take(&mut bucket.corrected);
+                    bucket.pending.retain(|key, _| op == Op::Cut || corrected.contains_key(key));
+                }
+            }
+        }
+        Ok(())
+    }
+}

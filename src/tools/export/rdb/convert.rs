@@ -1,0 +1,126 @@
+//! Turns a backup into an RDB file. A collection in parts waits in a temporary file for its last.
+
+use std::fmt::Display;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+
+use peerage_core::api::FUNCTIONS_BUCKET;
+use peerage_core::api::collection::Kind;
+use peerage_core::redis::rdb::{FileWriter, ValueWriter};
+
+use super::{RdbExport, database};
+use crate::tools::backup::job::Written;
+use crate::tools::backup::verify::{Block, Reader};
+use crate::tools::failure::Failure;
+use crate::tools::host::File;
+use crate::tools::pages::Stored;
+use crate::tools::parts::Part;
+use crate::tools::text::{counted, printable_cut};
+
+pub(super) struct Converter<'a, W> {
+    export: &'a RdbExport<'a>,
+    written: &'a Written,
+    out: FileWriter<W>,
+    /// The collection whose next part is due, with its bytes so far.
+    open: Option<(ValueWriter, File)>,
+    counts: Counts,
+}
+
+#[derive(Default)]
+pub(crate) struct Counts {
+    pub(crate) keys: u64,
+    /// Those of them that have lost siblings.
+    pub(crate) with_siblings: u64,
+}
+
+impl<'a, W: Write> Converter<'a, W> {
+    pub(super) fn new(
+        export: &'a RdbExport<'a>,
+        written: &'a Written,
+        out: W,
+    ) -> Result<Self, Failure> {
+        let out = FileWriter::new(out).map_err(Failure::output)?;
+        Ok(Self { export, written, out, open: None, counts: Counts::default() })
+    }
+
+    pub(super) fn run(mut self, backup: &File) -> Result<Counts, Failure> {
+        let mut reader = Reader::new(backup).map_err(corrupt)?;
+        while let Some(Block { bucket, records, part }) = reader.next().map_err(corrupt)? {
+            let bucket = reader.contents.buckets[bucket].0.name.as_str();
+            let (database, part) = (database(bucket).unwrap_or(0), part.unwrap_or(Part::ONLY));
+            for record in &records {
+                if bucket == FUNCTIONS_BUCKET {
+                    let put = self.out.put_libraries(&record.key, &record.shown.value);
+                    put.map_err(Failure::output)?;
+                    continue;
+                }
+                if part.is_first() {
+                    self.count_siblings(bucket, record);
+                }
+                self.put(database, part, record)?;
+            }
+        }
+        self.out.finish().map_err(Failure::output)?;
+        Ok(self.counts)
+    }
+
+    fn put(&mut self, database: u64, part: Part, record: &Stored) -> Result<(), Failure> {
+        let (Stored { key, shown, .. }, export) = (record, self.export);
+        let no_room = |error: io::Error| export.no_room(&error);
+        let unfit = |why: &str| Failure::Failed(format!("{}: {why}", printable_cut(key, 200)));
+        let kind = shown.kind.as_deref().map_or(Some(Kind::String), Kind::from_name);
+        let kind = kind.ok_or_else(|| unfit("its type is newer than this program"))?;
+        let (value, file) = self.open.take().unzip();
+        let mut value =
+            value.unwrap_or_else(|| ValueWriter::new(kind).with_new_streams(export.new_streams));
+        value.add_shown(&shown.value).map_err(|why| unfit(&why.to_string()))?;
+        if part.next().is_some() {
+            let file = file.map_or_else(|| export.host.files.temporary(&export.folder), Ok);
+            let mut file = file.map_err(no_room)?;
+            file.write_all(&value.take()).map_err(no_room)?;
+            self.open = Some((value, file));
+            return Ok(());
+        }
+        if value.is_empty() {
+            return Ok(());
+        }
+        if value.depends_on_server() && !export.new_streams {
+            (export.warn)(&format!(
+                "the stream {} has an entry that Redis 8.8 and Valkey 9.1 misread; for those, use \
+                 `peerage export --rdb --new-streams`",
+                printable_cut(key, 200)
+            ));
+        }
+        self.counts.keys += 1;
+        self.out.put_key(database, key, kind, shown.expires_ms).map_err(Failure::output)?;
+        let (bytes, order) = value.finish();
+        let Some(mut file) = file else {
+            let put = order.into_iter().try_for_each(|range| self.out.write_all(&bytes[range]));
+            return put.map_err(Failure::output);
+        };
+        file.write_all(&bytes).map_err(no_room)?;
+        for range in order {
+            file.seek(SeekFrom::Start(range.start as u64)).map_err(no_room)?;
+            let mut piece = (&file).take(range.len() as u64);
+            io::copy(&mut piece, &mut self.out).map_err(Failure::output)?;
+        }
+        Ok(())
+    }
+
+    fn count_siblings(&mut self, bucket: &str, Stored { key, shown, siblings }: &Stored) {
+        let large = &self.written.without_siblings;
+        let lost = if !large.is_empty() && large.contains(&(bucket.to_owned(), key.clone())) {
+            String::from("the siblings")
+        } else if siblings.first().is_some_and(|winner| winner.value == shown.value) {
+            counted(siblings.len() - 1, "sibling")
+        } else {
+            // There are none, or a merge rule has made one value of them.
+            return;
+        };
+        self.counts.with_siblings += 1;
+        self.export.warn_of_siblings(self.counts.with_siblings, &lost, bucket, key);
+    }
+}
+
+fn corrupt(why: impl Display) -> Failure {
+    Failure::Failed(format!("a temporary file is corrupt: {why}"))
+}

@@ -1,0 +1,165 @@
+//! The file system, as the tools use it.
+//!
+//! Bytes are durable only after [`Handle::sync`], and names only after [`Files::sync_folder`].
+
+use std::fmt::Debug;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+
+pub(crate) trait Files: Debug + Send + Sync {
+    fn open(&self, path: &Path, access: Access) -> io::Result<File>;
+
+    /// The input that the name `-` stands for.
+    fn piped_input(&self) -> Box<dyn Read>;
+
+    /// A file without a name, which is deleted when it is closed.
+    fn temporary(&self, folder: &Path) -> io::Result<File>;
+
+    /// The default folder for temporary files.
+    fn temporary_folder(&self) -> PathBuf;
+
+    /// `None` if the path is missing or inaccessible.
+    fn kind(&self, path: &Path) -> Option<FileKind>;
+
+    /// The absolute path, with its links resolved if it exists.
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
+
+    /// The names in a folder that are UTF-8, in any order.
+    fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
+
+    /// Creates a folder and its missing parents, which only their owner can read.
+    fn create_folder(&self, folder: &Path) -> io::Result<()>;
+
+    fn sync_folder(&self, folder: &Path) -> io::Result<()>;
+
+    /// Replaces `to` atomically.
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    fn copy_permissions(&self, from: &Path, to: &Path) -> io::Result<()>;
+}
+
+/// How a file is opened. All ways but `Read` create the file or empty it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+    /// Only its owner can read a new file.
+    Private,
+    /// Private, and locked until it is closed. A file that is locked already stays as it is, and
+    /// the error is [`io::ErrorKind::WouldBlock`].
+    Exclusive,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileKind {
+    Regular {
+        bytes: u64,
+    },
+    Folder,
+    /// A pipe or a device.
+    Special,
+}
+
+/// The operations on an open file. Those that take an offset leave its position unchanged.
+pub(crate) trait Handle: Send {
+    fn read_next(&self, buffer: &mut [u8]) -> io::Result<usize>;
+
+    fn write_next(&self, bytes: &[u8]) -> io::Result<usize>;
+
+    fn seek_to(&self, to: SeekFrom) -> io::Result<u64>;
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
+
+    fn size(&self) -> io::Result<u64>;
+
+    /// Sets the size to zero.
+    fn truncate(&self) -> io::Result<()>;
+
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// An open file: a [`Handle`] with the standard traits for I/O.
+pub(crate) struct File(pub(crate) Box<dyn Handle>);
+
+/// Reads a file from an offset, without using the file's position.
+pub(crate) struct ReaderAt<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl FileKind {
+    pub(crate) fn is_regular(self) -> bool {
+        matches!(self, Self::Regular { .. })
+    }
+}
+
+impl File {
+    pub(crate) fn reader_at(&self, offset: u64) -> ReaderAt<'_> {
+        ReaderAt { file: self, offset }
+    }
+}
+
+impl Deref for File {
+    type Target = dyn Handle;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}
+
+impl Read for File {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read_next(buffer)
+    }
+}
+
+impl Write for File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_next(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for File {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.0.seek_to(to)
+    }
+}
+
+impl Read for &File {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read_next(buffer)
+    }
+}
+
+impl Write for &File {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_next(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for &File {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.0.seek_to(to)
+    }
+}
+
+impl Read for ReaderAt<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(buffer, self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}

@@ -1,0 +1,98 @@
+//! Compares values regardless of the order of members, the spelling of scores and cuts into parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
+
+use bytes::Bytes;
+use peerage_core::api::collection::{Kind, Score};
+use serde::Deserialize;
+use serde_json::from_slice;
+
+use super::fingerprint;
+
+/// The fingerprints of the elements of a value.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::tools::import) struct Contents {
+    elements: BTreeSet<u64>,
+    /// The last id of a stream, as its last part has it.
+    last_id: String,
+}
+
+/// A stream without its idle times, which a server gives only relative to its clock.
+#[derive(Deserialize)]
+struct Stream {
+    entries: Vec<Entry>,
+    last_id: String,
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize, Hash)]
+struct Entry {
+    id: String,
+    fields: Vec<(Bytes, Bytes)>,
+}
+
+#[derive(Deserialize)]
+struct Group {
+    name: Bytes,
+    last_delivered_id: String,
+    consumers: Vec<Consumer>,
+}
+
+#[derive(Deserialize)]
+struct Consumer {
+    name: Bytes,
+    pending: Vec<Pending>,
+}
+
+#[derive(Deserialize, Hash)]
+struct Pending {
+    id: String,
+    deliveries: u64,
+}
+
+impl Contents {
+    pub(in crate::tools::import) fn of(kind: Kind, text: &[u8]) -> serde_json::Result<Self> {
+        let mut contents = Self::default();
+        contents.add_part(kind, text).map(|()| contents)
+    }
+
+    pub(super) fn add_part(&mut self, kind: Kind, text: &[u8]) -> serde_json::Result<()> {
+        if matches!(kind, Kind::List | Kind::Set) {
+            for element in from_slice::<Vec<Bytes>>(text)? {
+                self.add(((kind == Kind::List).then_some(self.elements.len()), element));
+            }
+        } else if kind == Kind::Hash {
+            self.elements
+                .extend(from_slice::<BTreeMap<Bytes, Bytes>>(text)?.iter().map(fingerprint));
+        } else if kind == Kind::SortedSet {
+            for (name, score) in from_slice::<BTreeMap<Bytes, Bytes>>(text)? {
+                // Both zeros are the same score.
+                let score = Score::parse(&score).filter(|&it| Some(it) != Score::new(0.0));
+                self.add((name, score.map(|it| it.to_string())));
+            }
+        } else if kind == Kind::Stream {
+            self.add_stream(from_slice(text)?);
+        } else {
+            self.add(text);
+        }
+        Ok(())
+    }
+
+    fn add_stream(&mut self, stream: Stream) {
+        self.last_id = stream.last_id;
+        self.elements.extend(stream.entries.iter().map(fingerprint));
+        for group in stream.groups {
+            self.add((&group.name, group.last_delivered_id));
+            for Consumer { name, pending } in group.consumers {
+                let owner = (&group.name, &name);
+                self.add(owner);
+                self.elements.extend(pending.iter().map(|it| fingerprint((owner, it))));
+            }
+        }
+    }
+
+    fn add(&mut self, element: impl Hash) {
+        self.elements.insert(fingerprint(element));
+    }
+}

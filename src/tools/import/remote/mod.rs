@@ -1,0 +1,152 @@
+//! The servers that `import --from` copies, and their URLs.
+
+mod connection;
+mod kvdb;
+mod redis;
+
+use std::io;
+use std::sync::Arc;
+
+use percent_encoding::percent_decode_str;
+use rustls::ClientConfig;
+
+use super::check::Counts;
+use super::databases::Databases;
+use super::sink::Sink;
+use crate::tools::client::{Client, parse_addr};
+use crate::tools::failure::Failure;
+use crate::tools::host::Host;
+use crate::tools::json_lines::Values;
+use crate::tools::text::printable_cut;
+use connection::Connection;
+use redis::Redis;
+pub(crate) use redis::{CutOver, Login, Reply, Server};
+
+/// A server to copy from.
+pub(super) trait Remote {
+    /// Copies every key, and counts those that the server has at the end. `target` reads the copy.
+    fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts>;
+
+    /// Reads every key once.
+    fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()>;
+}
+
+/// The address of such a server.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Url {
+    pub(crate) is_redis: bool,
+    pub(crate) has_tls: bool,
+    /// HOST:PORT.
+    addr: String,
+    user: Option<Vec<u8>>,
+    pub(crate) password: Option<Vec<u8>>,
+    pub(crate) database: Option<u64>,
+}
+
+impl Url {
+    /// Parses `redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]` or `kvdb://HOST[:PORT]`. An
+    /// error does not repeat the text, which may hold a password.
+    pub(crate) fn parse(text: &str) -> Result<Self, Failure> {
+        let wrong = || {
+            Failure::Usage(String::from(
+                "--from takes redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], the same with \
+                 rediss:// for TLS, or kvdb://HOST[:PORT]",
+            ))
+        };
+        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let has_tls = scheme.eq_ignore_ascii_case("rediss");
+        let is_redis = has_tls || scheme.eq_ignore_ascii_case("redis");
+        let is_kvdb =
+            scheme.eq_ignore_ascii_case("kvdb") && login.is_empty() && database.is_empty();
+        if !is_redis && !is_kvdb {
+            return Err(wrong());
+        }
+        let (user, password) = login.split_once(':').unwrap_or(("", login));
+        let decoded = |part: &str| (!part.is_empty()).then(|| percent_decode_str(part).collect());
+        let database = (!database.is_empty()).then(|| database.parse()).transpose();
+        Ok(Self {
+            is_redis,
+            has_tls,
+            addr: parse_addr(host).ok().ok_or_else(wrong)?,
+            user: decoded(user),
+            password: decoded(password),
+            database: database.ok().ok_or_else(wrong)?,
+        })
+    }
+
+    pub(super) fn open_redis(
+        &self,
+        host: &Host,
+        tls: Option<Arc<ClientConfig>>,
+        databases: Databases,
+        may_evict: bool,
+    ) -> Result<Redis, Failure> {
+        let login = Login {
+            host: host.clone(),
+            user: self.user.clone(),
+            password: self.password.clone(),
+            tls,
+        };
+        Redis::open(&self.addr, &login, databases, may_evict)
+            .map_err(|error| self.cannot_read(&error))
+    }
+
+    pub(super) fn open_kvdb(
+        &self,
+        host: &Host,
+        values: Values,
+    ) -> Result<Box<dyn Remote>, Failure> {
+        let kvdb =
+            Connection::open(host, &self.addr, None).and_then(|it| kvdb::Kvdb::new(it, values));
+        Ok(Box::new(kvdb.map_err(|error| self.cannot_read(&error))?))
+    }
+
+    fn cannot_read(&self, error: &io::Error) -> Failure {
+        // A server that refuses a client closes the connection just after the handshake.
+        let kinds =
+            [io::ErrorKind::InvalidData, io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
+        let hint = if self.has_tls && kinds.contains(&error.kind()) {
+            "; if it wants a client certificate, use --from-cert-file and --from-key-file"
+        } else if error.kind() == io::ErrorKind::ConnectionReset && self.is_redis && !self.has_tls {
+            "; if it expects TLS, use rediss://"
+        } else {
+            ""
+        };
+        Failure::Failed(format!(
+            "cannot read from {}: {error}{hint}. Nothing was stored.",
+            self.addr
+        ))
+    }
+}
+
+fn unexpected(reply: &[u8]) -> io::Error {
+    io::Error::other(format!("the server answered: {}", printable_cut(reply, 200)))
+}
+
+/// The reason why a key cannot be copied, with its name.
+fn about(key: &[u8], why: &str) -> String {
+    format!("{}: {why}", printable_cut(key, 60))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_the_server_the_login_and_the_database() {
+        let url = Url::parse("redis://ada:p%40ss@[::1]:7000/3").unwrap();
+        assert_eq!((url.addr.as_str(), url.database), ("[::1]:7000", Some(3)));
+        assert_eq!((url.user.unwrap(), url.password.unwrap()), (b"ada".into(), b"p@ss".into()));
+        let url = Url::parse("kvdb://localhost/").unwrap();
+        assert_eq!((url.is_redis, url.addr.as_str()), (false, "localhost:6379"));
+        for wrong in ["localhost:1", "https://h", "redis://", "redis://:secret@h/x", "kvdb://h/1"] {
+            let failure = Url::parse(wrong).unwrap_err();
+            assert!(
+                matches!(failure, Failure::Usage(_)) && !failure.to_string().contains("secret"),
+                "{wrong}"
+            );
+        }
+    }
+}

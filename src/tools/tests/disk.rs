@@ -1,0 +1,197 @@
+//! Files in memory, which can fail and can lose whatever was not synced.
+//!
+//! A folder exists while it has files. Locks and permissions are not modelled.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::tools::host::{Access, File, FileKind, Files, Handle};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Disk(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The index in `inodes` of each name.
+    names: BTreeMap<PathBuf, usize>,
+    synced_names: BTreeMap<PathBuf, usize>,
+    inodes: Vec<Inode>,
+    /// The number of changes that succeed before all others fail.
+    changes_left: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Inode {
+    bytes: Vec<u8>,
+    synced_bytes: Vec<u8>,
+}
+
+struct OpenFile {
+    disk: Disk,
+    inode: usize,
+    position: Cell<u64>,
+}
+
+impl Disk {
+    pub(super) fn put(&self, path: &str, bytes: &[u8]) {
+        self.open(Path::new(path), Access::Write).unwrap().write_all(bytes).unwrap();
+    }
+
+    pub(super) fn fail_after(&self, changes: u64) {
+        self.state().changes_left = Some(changes);
+    }
+
+    /// Drops whatever was not synced. The disk then works again.
+    pub(super) fn lose_power(&self) {
+        let state = &mut *self.state();
+        state.changes_left = None;
+        state.names.clone_from(&state.synced_names);
+        for inode in &mut state.inodes {
+            inode.bytes.clone_from(&inode.synced_bytes);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap()
+    }
+
+    fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.state();
+        if let Some(left) = &mut state.changes_left {
+            *left = left.checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
+        }
+        Ok(state)
+    }
+
+    fn create(&self, name: Option<&Path>) -> io::Result<File> {
+        let mut state = self.change()?;
+        let inode = state.inodes.len();
+        state.inodes.push(Inode::default());
+        state.names.extend(name.map(|name| (name.to_owned(), inode)));
+        Ok(self.file(inode))
+    }
+
+    fn file(&self, inode: usize) -> File {
+        File(Box::new(OpenFile { disk: self.clone(), inode, position: Cell::new(0) }))
+    }
+}
+
+impl Files for Disk {
+    fn open(&self, path: &Path, access: Access) -> io::Result<File> {
+        let found = self.state().names.get(path).map(|&inode| self.file(inode));
+        match found {
+            _ if access == Access::Read => found.ok_or(io::ErrorKind::NotFound.into()),
+            Some(file) => file.truncate().map(|()| file),
+            None => self.create(Some(path)),
+        }
+    }
+
+    fn piped_input(&self) -> Box<dyn Read> {
+        Box::new(io::empty())
+    }
+
+    fn temporary(&self, _: &Path) -> io::Result<File> {
+        self.create(None)
+    }
+
+    fn temporary_folder(&self) -> PathBuf {
+        PathBuf::from("/temporary")
+    }
+
+    fn kind(&self, path: &Path) -> Option<FileKind> {
+        let state = self.state();
+        let (name, &inode) = state.names.iter().find(|(name, _)| name.starts_with(path))?;
+        let bytes = state.inodes[inode].bytes.len() as u64;
+        Some(if name == path { FileKind::Regular { bytes } } else { FileKind::Folder })
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
+    }
+
+    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
+        let state = self.state();
+        let names = state.names.keys().filter_map(|name| name.strip_prefix(folder).ok()?.to_str());
+        Ok(names.map(String::from).collect())
+    }
+
+    fn create_folder(&self, _: &Path) -> io::Result<()> {
+        self.change().map(drop)
+    }
+
+    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
+        let state = &mut *self.change()?;
+        state.synced_names.retain(|name, _| name.parent() != Some(folder));
+        let names = state.names.iter().filter(|(name, _)| name.parent() == Some(folder));
+        state.synced_names.extend(names.map(|(name, &inode)| (name.clone(), inode)));
+        Ok(())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.change()?;
+        let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        state.names.insert(to.to_owned(), inode);
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.change()?.names.remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn copy_permissions(&self, _: &Path, _: &Path) -> io::Result<()> {
+        self.change().map(drop)
+    }
+}
+
+impl Handle for OpenFile {
+    fn read_next(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.read_at(buffer, self.position.get())?;
+        self.position.update(|position| position + count as u64);
+        Ok(count)
+    }
+
+    fn write_next(&self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all_at(bytes, self.position.get())?;
+        self.position.update(|position| position + bytes.len() as u64);
+        Ok(bytes.len())
+    }
+
+    fn seek_to(&self, to: SeekFrom) -> io::Result<u64> {
+        let state = self.disk.state();
+        self.position.set(cursor(&state.inodes[self.inode].bytes, self.position.get()).seek(to)?);
+        Ok(self.position.get())
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        cursor(&self.disk.state().inodes[self.inode].bytes, offset).read(buffer)
+    }
+
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        cursor(&mut self.disk.change()?.inodes[self.inode].bytes, offset).write_all(bytes)
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.disk.state().inodes[self.inode].bytes.len() as u64)
+    }
+
+    fn truncate(&self) -> io::Result<()> {
+        self.disk.change()?.inodes[self.inode].bytes.clear();
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut state = self.disk.change()?;
+        let inode = &mut state.inodes[self.inode];
+        inode.synced_bytes.clone_from(&inode.bytes);
+        Ok(())
+    }
+}
+
+fn cursor<T>(bytes: T, offset: u64) -> Cursor<T> {
+    let mut cursor = Cursor::new(bytes);
+    cursor.set_position(offset);
+    cursor
+}
