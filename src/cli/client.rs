@@ -266,6 +266,7 @@ mod tests {
 
     #[test]
     fn an_address_has_a_host_and_may_have_a_port() {
+        assert!(parse_addr("redis://localhost:7000").unwrap_err().contains("instead of a URL"));
         assert_eq!(parse_addr("localhost").unwrap(), "localhost:6379");
         assert_eq!(parse_addr("[::1]:7000").unwrap(), "[::1]:7000");
         for wrong in ["", ":7000", "localhost:", "localhost:70000"] {

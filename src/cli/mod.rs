@@ -295,6 +295,17 @@ mod tests {
     }
 
     #[test]
+    fn the_port_flag_of_redis_gets_a_tip_where_a_command_has_a_port() {
+        for (line, has_tip) in
+            [("get k -p 7000", true), ("cluster wait -p 7000", true), ("man -p 1", false)]
+        {
+            let words: Vec<_> = line.split(' ').map(String::from).collect();
+            let text = GRAMMAR.matches(&words).unwrap_err().to_string();
+            assert_eq!(text.contains("use '--port PORT'"), has_tip, "{text}");
+        }
+    }
+
+    #[test]
     fn values_may_begin_with_a_dash_and_addresses_may_be_listed() {
         let cli = Cli::try_parse_from(["peerage", "set", "k", "-5", "--addr", "a:1,b:2"]).unwrap();
         let Command::Set(set) = cli.command else { panic!("it is a set") };

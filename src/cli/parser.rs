@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use peerage_core::config::Config;
@@ -50,8 +50,23 @@ impl Grammar {
             let is_short = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
                 || error.kind() == ErrorKind::DisplayHelp && args.iter().any(|arg| arg == "-h");
             let short = || short_help::shorten(self.definition()).try_get_matches_from(&args).err();
-            is_short.then(short).flatten().unwrap_or(error)
+            is_short.then(short).flatten().unwrap_or_else(|| self.with_port_tip(error, &args))
         })
+    }
+
+    /// Points users of `redis-cli -p` to `--port`, if the command has that flag.
+    fn with_port_tip(self, mut error: Error, args: &[OsString]) -> Error {
+        let definition = self.definition();
+        let command = args
+            .iter()
+            .fold(&definition, |outer, word| outer.find_subcommand(word).unwrap_or(outer));
+        if error.get(ContextKind::InvalidArg).is_some_and(|arg| arg.to_string() == "-p")
+            && command.get_arguments().any(|arg| arg.get_long() == Some("port"))
+        {
+            let tip = "to choose a port, use '--port PORT'".into();
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+        }
+        error
     }
 }
 

@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::harness::{binary, expect_exit, folder, has, signal, wait_for};
+use crate::harness::{binary, cli_with_input, expect_exit, folder, has, printed, signal, wait_for};
 
 struct Prompt {
     child: Child,
@@ -152,4 +152,12 @@ fn nodes_can_require_tokens_and_tls() {
     signal(&dev.child, "-HUP");
     wait_for("the revocation", || (!shell(&get).status.success()).then_some(()));
     dev.await_values("get k", &["tea"]);
+}
+
+#[test]
+fn the_prompt_explains_an_option_without_dashes_and_a_wait_in_the_minority() {
+    let script = b"set k v EX 10\npartition 1 | 2,3\nwait\nquit\n";
+    let text = printed(&cli_with_input(&["dev", "--port", "0", "--nodes", "3"], script));
+    assert!(text.contains("set stores EX as part of the value; try --ttl SECONDS"), "{text}");
+    assert!(text.contains("the network is partitioned; `heal` ends that"), "{text}");
 }

@@ -4,7 +4,10 @@
 //! every word is data. Such a line goes to the command line only if it has an option of its
 //! command, or begins with `peerage`.
 
+use clap::ValueEnum;
+
 use super::words::{self, Word};
+use crate::cli::client::Level;
 use crate::cli::parser::Grammar;
 
 /// The commands that always have a short form. That of `status` shows all nodes.
@@ -35,6 +38,11 @@ pub(super) fn of(grammar: Grammar, line: &str, names_node: bool) -> Option<Vec<S
     if name == "help" {
         grammar.definition().find_subcommand(&rest.first()?.text)?;
         return Some(texts(rest).chain([String::from("-h")]).collect());
+    }
+    if let ("set" | "put", [_key, _value, more @ ..]) = (name.as_str(), rest)
+        && let Some((word, option)) = intended_option(more)
+    {
+        eprintln!("peerage: warning: {name} stores {word} as part of the value; try {option}");
     }
     let has_short_form = SHORT_FORMS.contains(&name.as_str()) || name == "status" && !names_node;
     if has_short_form && rest.iter().all(|word| word.flag.is_none()) {
@@ -70,6 +78,24 @@ pub(super) fn of(grammar: Grammar, line: &str, names_node: bool) -> Option<Vec<S
     None
 }
 
+/// A word of a value that reads like an option of Redis or of a scenario, and the option here.
+fn intended_option(words: &[Word]) -> Option<(&str, &'static str)> {
+    let mut words = words.iter().take_while(|word| word.flag.is_none()).peekable();
+    while let Some(word) = words.next() {
+        let next = words.peek().map_or("", |next| next.text.as_str());
+        let option = match word.text.to_ascii_lowercase().as_str() {
+            "ex" | "px" | "exat" | "pxat" | "ttl" if next.starts_with(char::is_numeric) => {
+                "--ttl SECONDS"
+            }
+            "level" if Level::from_str(next, true).is_ok() => "--level LEVEL",
+            "nx" => "--if-absent",
+            _ => continue,
+        };
+        return Some((&word.text, option));
+    }
+    None
+}
+
 fn texts(words: &[Word]) -> impl Iterator<Item = String> {
     words.iter().map(|word| word.text.clone())
 }
@@ -85,4 +111,22 @@ fn is_option(command: &clap::Command, word: &Word) -> bool {
         Some(long) => option.get_long() == Some(long),
         None => option.get_short().is_some_and(|short| flag[1..].starts_with(short)),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_without_dashes_are_told_from_ordinary_words() {
+        for (text, option) in [
+            ("EX 10", Some("--ttl SECONDS")),
+            ("and more level one", Some("--level LEVEL")),
+            ("NX --ttl 5", Some("--if-absent")),
+            ("my ex lives on level 3", None),
+            ("--bucket nx", None),
+        ] {
+            assert_eq!(intended_option(&words::split(text)).map(|found| found.1), option, "{text}");
+        }
+    }
 }

@@ -28,6 +28,8 @@ use crate::cli::serve::{RedisMode, start_failure, status_line};
 const HTTP_PORT_OFFSET: u16 = 2_000;
 /// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(20);
+/// The same for a node without a majority, because nobody can type `heal` during the wait.
+const MINORITY_READY_WITHIN: Duration = Duration::from_secs(3);
 /// Interval between readiness probes.
 const STEP: Duration = Duration::from_millis(100);
 /// Key of the readiness probe; it is never written.
@@ -40,8 +42,8 @@ pub(crate) struct Cluster {
     /// The one-way delay between sites.
     latency: Duration,
     links: LinkControl,
-    /// Description of the current network partition, if any.
-    cut: Option<String>,
+    /// The names in each listed group of the current network partition, if any.
+    cut: Option<Vec<Vec<String>>>,
     /// Descriptions of the one-way cuts.
     one_way: Vec<String>,
     /// The further settings that all nodes share.
@@ -280,6 +282,16 @@ impl Cluster {
         self.cut.is_some() || !self.one_way.is_empty()
     }
 
+    /// Whether the network partition leaves a node with at most half of the members.
+    fn is_in_minority(&self, node: &str) -> bool {
+        let group_of = |node: &str| {
+            self.cut.iter().flatten().position(|group| group.iter().any(|listed| listed == node))
+        };
+        let members = (1..).zip(&self.nodes).filter(|(_, member)| !member.is_removed);
+        let groups: Vec<_> = members.map(|(number, _)| group_of(&name(number))).collect();
+        2 * groups.iter().filter(|&&group| group == group_of(node)).count() <= groups.len()
+    }
+
     /// Deletes the directory of a dead node and starts a replacement.
     pub(super) fn replace_node(&mut self, number: usize) -> Result<(), Failure> {
         let dev_node = self.dev_node(number)?;
@@ -366,8 +378,7 @@ impl Cluster {
         self.check_exist(&groups.concat())?;
         let names: Vec<Vec<String>> = groups.iter().map(|group| names(group)).collect();
         self.links.partition(&names);
-        let shown: Vec<String> = names.iter().map(|group| group.join(",")).collect();
-        self.cut = Some(shown.join(" | "));
+        self.cut = Some(names);
         Ok(())
     }
 
@@ -474,6 +485,11 @@ impl Cluster {
             let mut members = view.members.values();
             self.is_cut() || members.all(|other| other.reachable || !is_running(&other.name))
         };
+        let (patience, advice) = if waiting.iter().any(|node| self.is_in_minority(node.name())) {
+            (MINORITY_READY_WITHIN, "\nthe network is partitioned; `heal` ends that")
+        } else {
+            (READY_WITHIN, "")
+        };
         let all_answer = async {
             loop {
                 if let Some(failure) = waiting.iter().find_map(|node| node.failed()) {
@@ -489,14 +505,14 @@ impl Cluster {
                 let _ = tokio::time::timeout(STEP, views.changed()).await;
             }
         };
-        let in_time = async { tokio::time::timeout(READY_WITHIN, all_answer).await };
+        let in_time = async { tokio::time::timeout(patience, all_answer).await };
         runtime.block_on(in_time).unwrap_or_else(|_elapsed| {
             let reasons: Vec<String> = waiting
                 .iter()
                 .map(|node| format!("{}: {}", node.name(), status_line(&node.view())))
                 .collect();
             let reasons = reasons.join("\n  ");
-            Err(Failure::Failed(format!("running, but not answering yet:\n  {reasons}")))
+            Err(Failure::Failed(format!("running, but not answering yet:\n  {reasons}{advice}")))
         })
     }
 
@@ -537,7 +553,8 @@ impl Cluster {
             writeln!(text, "{name}  {}:{}  {state}", dev_node.config.host, dev_node.config.port)
                 .expect("a string takes any text");
         }
-        if let Some(cut) = &self.cut {
+        if let Some(groups) = &self.cut {
+            let cut = groups.iter().map(|group| group.join(",")).collect::<Vec<_>>().join(" | ");
             writeln!(text, "network partition between {cut}").expect("a string takes any text");
         }
         text.extend(self.one_way.iter().map(|cut| format!("one-way cut {cut}\n")));

@@ -419,6 +419,7 @@ mod tests {
         check("kil 2", "unknown command \"kil 2\"; type help for a list");
         check("kill", "missing node number");
         check("kill two", "\"two\" is not a node number");
+        check("kill 2,3", "\"2,3\" is a list; repeat the command for each node number");
         check("cut 1 2", "expected a direction, such as: cut 1 -> 2,3");
         check("cut 1 -> 1,2", "cut needs different nodes on the two sides of ->");
         check("get", "get needs a key");

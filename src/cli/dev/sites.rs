@@ -92,6 +92,8 @@ pub(super) fn node_number(word: &str) -> Result<usize, String> {
     digits.parse().map_err(|_not_a_number| {
         if word.is_empty() {
             String::from("missing node number")
+        } else if word.contains(',') {
+            format!("{word:?} is a list; repeat the command for each node number")
         } else {
             format!("{word:?} is not a node number")
         }

@@ -17,6 +17,7 @@ pub(super) fn write(node: mpsc::Sender<DuplexStream>, out: &mut dyn Write) -> Re
     let mut sockets = sockets.map_err(|why| why.to_string())?;
     sockets.library.connect_in_process(node);
     let mut client = sockets.into_client();
+    client.explains_wait = false;
     let export = RdbExport {
         host: client.host.clone(),
         bucket: None,

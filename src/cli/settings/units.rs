@@ -1,6 +1,6 @@
 //! Sizes and durations with units, such as `64MiB` and `30s`.
 //!
-//! A plain number is in the unit of the setting's name: bytes or milliseconds.
+//! A plain number is in the unit of the setting's name: bytes, milliseconds or seconds.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +33,13 @@ pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     let ms = u64::try_from(time.as_millis()).ok();
     let ms = ms.filter(|_| time.subsec_nanos().is_multiple_of(1_000_000));
     ms.ok_or_else(|| String::from("expected a whole number of milliseconds"))
+}
+
+/// Parses a duration into seconds.
+pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
+    let time = humantime::parse_duration(text).ok().filter(|time| time.subsec_nanos() == 0);
+    let seconds = text.parse().ok().or(time.map(|time| time.as_secs()));
+    seconds.ok_or("expected whole seconds, such as 30, 30s or 2min")
 }
 
 /// Parses the timeout of a request.
@@ -78,6 +85,8 @@ mod tests {
             ["1024", "1KiB", "1 kB", "1.5GiB", "64Mi"].map(|text| bytes::<u64>(text).unwrap());
         assert_eq!(sizes, [1_024, 1_024, 1_000, 3 << 29, 64 << 20]);
         assert_eq!(bytes_per_s("2MiB/s"), Ok(2 << 20));
+        let waits = ["2", "2s", "1min", "500ms"].map(|text| seconds(text).ok());
+        assert_eq!(waits, [Some(2), Some(2), Some(60), None]);
         let times = ["250", "250ms", "30s", "1min 30s"].map(|text| milliseconds(text).unwrap());
         assert_eq!(times, [250, 250, 30_000, 90_000]);
         for wrong in ["", "-1", "1,5GB", "1 byte", "30s", "5GiB"] {

@@ -21,6 +21,8 @@ pub(crate) struct Client {
     /// Whether a reply that comes from no majority is a failure, and not just worth a warning.
     pub(crate) needs_majority: bool,
     has_warned: bool,
+    /// Whether the user is told of the next long wait. That happens once.
+    pub(crate) explains_wait: bool,
 }
 
 /// Carries newline-JSON requests to the nodes of a cluster.
@@ -44,7 +46,7 @@ pub(crate) trait Nodes: Debug + Send {
 
 impl Client {
     pub(crate) fn new(nodes: Box<dyn Nodes>, host: Host) -> Self {
-        Self { nodes, host, needs_majority: false, has_warned: false }
+        Self { nodes, host, needs_majority: false, has_warned: false, explains_wait: true }
     }
 
     /// Another client with the same settings, starting at the node with index `place` (modulo the
@@ -183,6 +185,9 @@ fn all_nodes_refused(refused: &Refused, kind: Kind) -> String {
 /// Parses HOST:PORT, HOST with the default port, or PORT on this host.
 pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
     let port = Config::default().port;
+    if text.contains("://") {
+        return Err(format!("expected HOST:PORT instead of a URL, such as 127.0.0.1:{port}"));
+    }
     // The resolver would read such a number as an address in 0.0.0.0/8, where no host is.
     if let Ok(number @ 1..0x0100_0000) = text.parse::<u32>() {
         return parse_addr(&format!("127.0.0.1:{number}"));

@@ -10,6 +10,8 @@ use crate::tools::failure::Failure;
 /// A request has failed for good after this time, if it has had so many attempts.
 const RETRY_TIME: Duration = Duration::from_mins(1);
 const ATTEMPTS_MIN: u32 = 3;
+/// The user is told why a request has been failing for so long.
+const SILENT_TIME: Duration = Duration::from_secs(2);
 /// The first pause in milliseconds; it doubles up to the longest.
 const PAUSE_MS: u64 = 50;
 const PAUSE_MS_MAX: u64 = 2_000;
@@ -37,10 +39,14 @@ pub(crate) fn until_done<T>(
             Err(error) => error,
         };
         failures += 1;
-        if failures >= ATTEMPTS_MIN && client.host.clock.since(began) >= RETRY_TIME
+        let waited = client.host.clock.since(began);
+        if failures >= ATTEMPTS_MIN && waited >= RETRY_TIME
             || error.code().is_some_and(|code| !TRANSIENT_CODES.contains(&code))
         {
             return Err(Failure::Failed(error.to_string()));
+        }
+        if waited >= SILENT_TIME && std::mem::take(&mut client.explains_wait) {
+            client.host.note(&format!("peerage: waiting up to a minute for the cluster: {error}"));
         }
         let pause_ms = (PAUSE_MS << (failures - 1).min(10)).max(error.retry_after_ms());
         client.pause(Duration::from_millis(pause_ms.min(PAUSE_MS_MAX)));

@@ -121,3 +121,11 @@ fn an_import_warns_and_gives_up_after_a_minute_of_failures() {
     assert!((60..70).contains(&host.clock.now().as_secs()));
     assert!(machine.notes()[0].starts_with("warning: retrying for up to a minute"));
 }
+
+#[test]
+fn a_backup_says_once_what_it_waits_for() {
+    let machine = Arc::new(Machine::default());
+    back_up(&mut Cluster::client(&machine.host(&Disk::default()), 0, 100)).unwrap_err();
+    let [note] = &machine.notes()[..] else { panic!("{:?}", machine.notes()) };
+    assert!(note.contains("waiting up to a minute") && note.contains("the link broke"), "{note}");
+}

@@ -13,6 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::Format;
 use crate::cli::output::text::counted;
 use crate::cli::process;
+use crate::cli::settings::units;
 
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,7 +29,7 @@ pub(crate) struct Wait {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     nodes: Option<u64>,
     /// Give up with exit code 1 after this many seconds; the change goes on [default: never]
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = units::seconds)]
     timeout: Option<u64>,
     #[command(flatten)]
     client: ClientFlags,
