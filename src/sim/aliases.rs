@@ -3,9 +3,13 @@
 use bytes::Bytes;
 use peerage_core::hash::{Key, PartitionId};
 
-use super::application::{Question, Trial};
-use super::oracle::{History, Reader, Scan, WriteId};
-use super::{Outcome, Scenario, SimDisk, WriteTarget};
+use crate::application::Trial;
+use crate::clients::application::Question;
+use crate::machines::SimDisk;
+use crate::machines::disk::WriteTarget;
+use crate::oracle::{History, Reader, Scan, WriteId};
+use crate::run::Outcome;
+use crate::scenario::Scenario;
 
 impl Question {
     #[doc(hidden)]

@@ -27,63 +27,47 @@
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 
-mod account;
 mod aliases;
 pub mod application;
-mod cache;
-mod chains;
+mod checks;
 mod clients;
-mod consumers;
-mod convergent;
-mod conversions;
-mod disaster;
-mod faults;
-#[cfg(test)]
-mod healing;
+mod machines;
 pub mod oracle;
-mod ordered;
-mod overload;
-mod pipelines;
-mod races;
 pub mod rehearsal;
 pub mod report;
-mod resp;
-#[cfg(test)]
-mod restarts;
-mod ring_failures;
 mod run;
 mod scenario;
-mod search;
 mod shrink;
-#[cfg(test)]
-mod siblings;
-mod spanning;
 pub mod strength;
-mod subscribers;
+#[cfg(test)]
+mod tests;
+mod text;
 mod trace;
-mod trackers;
-mod transactions;
+mod workloads;
 mod world;
 
-pub use account::{Account, Checks, Injections, OutcomeExt};
-pub use faults::{
-    Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
-    LinkFault, NodeFault, Part, RingStep, RotTarget, Shape,
-};
-pub use ordered::{Conditional, LogOptions, Verb};
+pub use machines::disk::{Damage, SECTOR_BYTES, SimDisk, WriteTarget};
+pub use machines::network::{Copy, Network};
+pub use run::account::OutcomeExt;
 pub use run::{Outcome, run};
+pub use scenario::faults::{
+    Area, BadWrite, CATALOGUE, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, Kind,
+    LinkFault, NodeFault, Part, RingStep, RotTarget, Shape, Unsynced,
+};
 pub use scenario::file::ParseError;
+pub use scenario::hardware::{DiskFaults, NetworkFaults};
 pub use scenario::options::Options;
+pub use scenario::ordered::{Conditional, LogOptions, Verb};
 pub use scenario::{
     Action, Answered, Context, Expectation, Forgery, ONLY_IF, Operation, OptionsDrawExt,
-    OptionsExt, OptionsLevelExt, Request, Scenario, ScenarioExt, Step,
+    OptionsExt, OptionsLevelExt, Place, Request, Scenario, ScenarioExt, Step,
 };
 pub use shrink::{Progress, Shrunk, shrink};
+pub use trace::account::{Account, Checks, Injections};
 pub use trace::payload::{Facts, Parcel, Told};
+pub use trace::tally::Tally;
 pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};
-pub use world::disk::{Damage, DiskFaults, SECTOR_BYTES, SimDisk, Unsynced, WriteTarget};
-pub use world::network::{Copy, Network, NetworkFaults, Place};
-pub use world::{Tally, World};
+pub use world::World;
 
 // The released names of these types.
 #[doc(hidden)]
@@ -91,9 +75,3 @@ pub use self::{
     BadWrite as Astray, CrashKind as Dying, DirectoryOps as Names, ParseError as Complaint,
     RotTarget as Rotting, WriteTarget as Instead,
 };
-
-/// Whether measuring tests run their long form.
-#[cfg(test)]
-fn is_full() -> bool {
-    std::env::var_os("PEERAGE_FULL").is_some_and(|value| value == "1")
-}

@@ -17,14 +17,12 @@ use bytes::Bytes;
 use peerage_core::api::Level;
 use peerage_core::hash::Key;
 
-use super::faults::Fault;
-use super::oracle::Violation;
-use super::run::{find_violation, run};
-use super::scenario::options::Options;
-use super::scenario::{Action, Context, Operation, Request, Scenario, Step};
-use super::world::Place;
-use super::world::disk::DiskFaults;
-use super::world::network::NetworkFaults;
+use crate::oracle::Violation;
+use crate::run::{find_violation, run};
+use crate::scenario::faults::Fault;
+use crate::scenario::hardware::{DiskFaults, NetworkFaults};
+use crate::scenario::options::Options;
+use crate::scenario::{Action, Context, Operation, Place, Request, Scenario, Step};
 
 /// Run time after the last step, in microseconds.
 const TAIL_US: u64 = 1_000_000;

@@ -13,8 +13,9 @@ use peerage_core::planted::{AnyBug, Bug};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{Options, Scenario, run};
-use crate::OptionsExt;
+use crate::run::run;
+use crate::scenario::options::Options;
+use crate::scenario::{OptionsExt, Scenario};
 
 /// The invariant name reported when an assertion in the core detects a bug.
 pub const ASSERTION: &str = "an assertion of the core";

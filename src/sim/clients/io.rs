@@ -6,11 +6,12 @@ use bytes::Bytes;
 use peerage_core::api::RequestId;
 use peerage_core::hash::Key;
 
-use crate::application::{Answer, Driver};
-use crate::oracle::GroundTruth;
-use crate::resp::Inbox;
-use crate::world::clock::UNIX_MS_START;
-use crate::world::{Env, Hosts, Place, SimEvent};
+use super::application::{Answer, Driver};
+use super::resp::Inbox;
+use crate::machines::clock::UNIX_MS_START;
+use crate::machines::{Env, Hosts, SimEvent};
+use crate::oracle::{Fate, GroundTruth};
+use crate::scenario::Place;
 
 pub(crate) struct Io<'a> {
     pub(crate) env: &'a mut Env,
@@ -100,6 +101,15 @@ impl Io<'_> {
         let (place, pid) = peer.expect("a client connects first");
         let arrival = SimEvent::ToNode { place, pid, client, serial, bytes };
         self.env.schedule(self.env.wire_us(client), arrival);
+    }
+
+    /// Counts a reply in the run's tally.
+    pub(crate) fn count_reply(&mut self, fate: Fate) {
+        match fate {
+            Fate::Acknowledged => self.env.tally.ok += 1,
+            Fate::Open => self.env.tally.unknown += 1,
+            Fate::Refused => self.env.tally.refused += 1,
+        }
     }
 
     pub(crate) fn note_time(&mut self) {

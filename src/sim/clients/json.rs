@@ -12,24 +12,22 @@ use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use serde::Deserialize;
 
+use super::application;
 use super::contexts::Claimed;
 use super::expiry::{expire, ttl};
 use super::io::Io;
+use super::ordered::OrderedClient;
 use super::pace::{self, Pace};
-use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles};
+use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles, retry_if_delayed};
 use super::scans::{Query, Replica};
+use super::search::{Found, Searcher};
 use super::sessions::Session;
-use crate::application;
-use crate::faults::ClientFault;
-use crate::oracle::cluster::sites::SITE_IS_LIVE;
-use crate::oracle::{
-    Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, liveness, quorums,
-};
-use crate::ordered::OrderedClient;
+use crate::machines::{Env, SimEvent};
+use crate::oracle::late_replies::{LATE, SITE_IS_LIVE};
+use crate::oracle::{Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, quorums};
+use crate::scenario::faults::{ClientFault, Fault};
 use crate::scenario::{Answered, Operation, Request};
-use crate::search::{Found, Searcher};
 use crate::trace::{Lane, payload};
-use crate::world::{Env, SimEvent};
 
 /// Client timeout, after which the outcome counts as unknown.
 pub(crate) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
@@ -373,7 +371,7 @@ impl Client {
         let mut timeout_us = CLIENT_TIMEOUT_US;
         if let Some(fault) = half {
             io.env.tally.half_requests += 1;
-            io.env.books.inject(crate::Fault::Client(self.index, fault).word(), true);
+            io.env.books.inject(Fault::Client(self.index, fault).word(), true);
             bytes.truncate(bytes.len() / 2);
             if fault == ClientFault::HalfRequest {
                 timeout_us = 2 * io.env.wire_us(client);
@@ -631,21 +629,15 @@ impl Pending {
             let text = format!("client {client} got a reply to an incomplete request");
             io.truth.violate("V1 a truncated request is not executed", text);
         }
-        io.env.tally.count(answer.fate());
+        io.count_reply(answer.fate());
         if let Some((expected, invariant)) = &self.expect
             && !answer.is(expected)
-            && !liveness::retry_if_delayed(
-                io.env,
-                (io.hosts, io.truth),
-                invariant,
-                &self.kind,
-                answer,
-            )
+            && !retry_if_delayed(io.env, (io.hosts, io.truth), invariant, &self.kind, answer)
         {
             let text = io.env.trace.journal.wrong_reply(client, expected, Some(bytes));
             io.truth.history.violate(invariant, &self.kind.key(), text);
         }
-        let is_late = answer.code.as_deref().is_some_and(|code| liveness::LATE.contains(&code));
+        let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
         if let Some(place) = io.node(client).filter(|_| self.needs_only_its_site) {
             io.truth.sample_sites(io.env, io.hosts);
             let site = io.truth.sites.of(place);

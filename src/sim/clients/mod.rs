@@ -6,51 +6,55 @@
 //! transactions, pipelines, and the checker clients. Those of `spanning` come just before the
 //! health checks.
 
+pub(crate) mod application;
 mod contexts;
 mod expiry;
-pub(super) mod family;
-pub(super) mod io;
+pub(crate) mod family;
+pub(crate) mod io;
 mod json;
-pub(super) mod pace;
+mod ordered;
+pub(crate) mod pace;
+pub(crate) mod resp;
 mod retries;
-pub(super) mod scans;
+pub(crate) mod scans;
+pub(crate) mod search;
 mod sessions;
-pub(super) mod workload;
+mod workload;
 
 use std::ops::Range;
 
 use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 
-use super::application::{Next, Question};
-use super::cache::Cachers;
-use super::chains::ChainWriters;
-use super::consumers::Consumers;
-use super::convergent::Mergers;
-use super::conversions::Converters;
-use super::oracle::availability::Probers;
-use super::oracle::health_checks::HealthChecks;
-use super::overload::{self, Flooders};
-use super::pipelines::{self, PipelineClient};
-use super::races::Races;
-use super::rehearsal::clients::RedisClients;
-use super::ring_failures::RingProbers;
-use super::scenario::{Action, Operation, Step};
-use super::search::Searcher;
-use super::spanning::SpanningClients;
-use super::spanning::cuts::{self, Cuts};
-use super::spanning::weak_writes::{self, WeakWriters};
-use super::subscribers::PubSub;
-use super::trackers::Trackers;
-use super::transactions::Transactions;
-use super::transactions::backups::{self, Backups};
-use super::transactions::uploads::{self, Uploads};
-use super::world::{Env, Place, SimEvent};
+use crate::machines::{Env, SimEvent};
+use crate::scenario::{Action, Operation, Place, Step};
+use crate::workloads::availability::Probers;
+use crate::workloads::cache::Cachers;
+use crate::workloads::chains::ChainWriters;
+use crate::workloads::consumers::Consumers;
+use crate::workloads::convergent::Mergers;
+use crate::workloads::conversions::Converters;
+use crate::workloads::health_checks::HealthChecks;
+use crate::workloads::overload::{self, Flooders};
+use crate::workloads::pipelines::{self, PipelineClient};
+use crate::workloads::races::Races;
+use crate::workloads::rehearsed::RedisClients;
+use crate::workloads::ring_failures::RingProbers;
+use crate::workloads::spanning::SpanningClients;
+use crate::workloads::spanning::cuts::{self, Cuts};
+use crate::workloads::spanning::weak_writes::{self, WeakWriters};
+use crate::workloads::subscribers::PubSub;
+use crate::workloads::trackers::Trackers;
+use crate::workloads::transactions::Transactions;
+use crate::workloads::transactions::backups::{self, Backups};
+use crate::workloads::transactions::uploads::{self, Uploads};
+use application::{Next, Question};
 use family::ClientFamily;
 use io::Io;
-pub(super) use json::{
+pub(crate) use json::{
     Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, Prepared, SCENARIO, quoted,
 };
+use search::Searcher;
 use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
@@ -59,39 +63,39 @@ const CHECKERS: usize = 4;
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(crate) struct Clients {
     /// One for every connection, because the final reads also use those of RESP clients.
-    pub(super) json: Vec<Client>,
+    pub(crate) json: Vec<Client>,
     /// The random clients' keys by index, so that their tokens are computed only once.
-    keys: Vec<Key>,
+    pub(crate) keys: Vec<Key>,
 
     /// The connections of the clients that share a timer: those from racers to consumers.
     timed: Range<usize>,
-    pub(super) races: Races,
-    pub(super) probers: Probers,
+    pub(crate) races: Races,
+    pub(crate) probers: Probers,
     ring_probers: RingProbers,
-    pub(super) pubsub: PubSub,
-    pub(super) uploads: Uploads,
-    pub(super) backups: Backups,
-    pub(super) mergers: Mergers,
-    pub(super) cachers: Cachers,
-    pub(super) chain_writers: ChainWriters,
-    pub(super) converters: Converters,
-    pub(super) flooders: Flooders,
-    pub(super) spanning: SpanningClients,
-    pub(super) weak_writers: WeakWriters,
-    pub(super) cuts: Cuts,
+    pub(crate) pubsub: PubSub,
+    pub(crate) uploads: Uploads,
+    pub(crate) backups: Backups,
+    pub(crate) mergers: Mergers,
+    pub(crate) cachers: Cachers,
+    pub(crate) chain_writers: ChainWriters,
+    pub(crate) converters: Converters,
+    pub(crate) flooders: Flooders,
+    pub(crate) spanning: SpanningClients,
+    pub(crate) weak_writers: WeakWriters,
+    pub(crate) cuts: Cuts,
     health_checks: HealthChecks,
     pub(crate) trackers: Trackers,
-    pub(super) consumers: Consumers,
-    pub(super) transactions: Transactions,
-    pub(super) pipelines: Vec<PipelineClient>,
+    pub(crate) consumers: Consumers,
+    pub(crate) transactions: Transactions,
+    pub(crate) pipelines: Vec<PipelineClient>,
     /// Those of a rehearsal, whose connections come after all others.
-    pub(super) redis: RedisClients,
+    pub(crate) redis: RedisClients,
 }
 
 impl Clients {
-    pub(super) fn new(env: &Env, scripted: usize) -> Self {
+    pub(crate) fn new(env: &Env, scripted: usize) -> Self {
         let (options, extras) = (&env.options, env.options.log.extras);
         let after = |before: &Range<usize>, count: usize| before.end..before.end + count;
         let random = scripted..scripted + options.clients + usize::from(options.search);
@@ -186,7 +190,7 @@ impl Clients {
     }
 
     /// Shows the families the records that a node puts.
-    pub(super) fn observe(&mut self, records: &[Box<Record>], now_us: u64) {
+    pub(crate) fn observe(&mut self, records: &[Box<Record>], now_us: u64) {
         for family in self.families() {
             for record in records {
                 family.observe(record, now_us);
@@ -195,21 +199,21 @@ impl Clients {
     }
 
     /// The writes of the families that were acknowledged.
-    pub(super) fn acknowledged(&mut self) -> usize {
+    pub(crate) fn acknowledged(&mut self) -> usize {
         self.families().map(|family| family.acknowledged()).sum()
     }
 
     /// The indexes of the checker clients.
-    pub(super) fn checkers(&self) -> Range<usize> {
+    pub(crate) fn checkers(&self) -> Range<usize> {
         self.json.len() - CHECKERS..self.json.len()
     }
 
-    pub(super) fn are_idle(&self) -> bool {
+    pub(crate) fn are_idle(&self) -> bool {
         self.json.iter().all(Client::is_idle)
     }
 
     /// Starts all clients that generate random operations.
-    pub(super) fn start(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn start(&mut self, io: &mut Io<'_>) {
         self.pipelines.iter().for_each(|client| client.schedule_poll(io.env));
         self.transactions.start(io.env);
         if !self.timed.is_empty() {
@@ -219,21 +223,21 @@ impl Clients {
     }
 
     /// Stops every JSON client after its current operation, and cancels pending client faults.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         for client in &mut self.json {
             (client.draws, client.next_fault) = (false, None);
         }
     }
 
     /// Passes an operation to its client, and records it as a step for replay.
-    pub(super) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
+    pub(crate) fn submit(&mut self, io: &mut Io<'_>, operation: Operation) {
         let at_us = io.env.elapsed_us();
         io.env.recorded.push(Step { at_us, action: Action::Ask(operation.clone()) });
         self.json[operation.client].submit(io, operation);
     }
 
     /// Lets the client of this connection go on.
-    pub(super) fn on_wake(&mut self, io: &mut Io<'_>, client: usize) {
+    pub(crate) fn on_wake(&mut self, io: &mut Io<'_>, client: usize) {
         if let Some(family) = self.families().find(|it| it.connections().contains(&client)) {
             return family.advance(io, client - family.connections().start);
         }
@@ -265,7 +269,7 @@ impl Clients {
     }
 
     /// The timer that some clients share, which runs until the workload ends.
-    pub(super) fn on_tick(&mut self, io: &mut Io<'_>) {
+    pub(crate) fn on_tick(&mut self, io: &mut Io<'_>) {
         io.truth.sample_health(io.env, io.hosts);
         if io.env.elapsed_us() >= io.env.options.duration_us {
             self.families().for_each(|family| family.end(io));
@@ -276,14 +280,14 @@ impl Clients {
     }
 
     /// Takes the bytes that a node writes to a connection, unless a `json` client awaits them.
-    pub(super) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
+    pub(crate) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
         overload::oracle::check_replies(io, client, bytes);
         self.families().any(|family| family.receive(io, client, bytes))
             || io.receive_resp(client, bytes)
     }
 
     /// Disconnects the clients of a process that has died.
-    pub(super) fn on_process_end(&mut self, io: &mut Io<'_>, process: (Place, u64)) {
+    pub(crate) fn on_process_end(&mut self, io: &mut Io<'_>, process: (Place, u64)) {
         for (index, client) in self.json.iter_mut().enumerate() {
             if io.connections[index].peer.take_if(|peer| *peer == process).is_some() {
                 client.on_disconnect(io);
@@ -292,7 +296,7 @@ impl Clients {
     }
 
     /// Sends the final reads of as many of these keys as there are idle clients.
-    pub(super) fn send_final_reads(&mut self, io: &mut Io<'_>, keys: Vec<Key>) {
+    pub(crate) fn send_final_reads(&mut self, io: &mut Io<'_>, keys: Vec<Key>) {
         let idle =
             self.json.iter_mut().filter(|it| it.is_idle() && !self.timed.contains(&it.index));
         idle.zip(keys).for_each(|(client, key)| client.send_final_read(io, key));

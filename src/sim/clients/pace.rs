@@ -10,8 +10,8 @@
 
 use rand::RngExt as _;
 
-use crate::Options;
-use crate::world::{Env, Family};
+use crate::machines::{Env, Family};
+use crate::scenario::options::Options;
 
 /// A client that is catching up divides its pauses by this.
 const BURST_FACTOR: u64 = 16;

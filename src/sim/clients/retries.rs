@@ -15,8 +15,14 @@ use peerage_core::hash::Key;
 use super::io::Io;
 use super::json::bulk;
 use super::workload::key_of_write;
-use super::{Kind, Prepared, quoted};
+use super::{Answer, Kind, Prepared, quoted};
+use crate::machines::{Env, Hosts};
+use crate::oracle::late_replies::{
+    IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, awaits_catch_up, probe,
+};
 use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
+use crate::scenario::Request;
+use crate::scenario::hardware::SLOW_DISK_US;
 
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
@@ -188,4 +194,37 @@ fn again(first: WriteId, at: u64) -> Bytes {
 /// number so that a recorded run replays identically.
 pub(crate) fn asks_for_previous(id: WriteId) -> &'static str {
     if id.0.is_multiple_of(4) { ",\"previous\":true" } else { "" }
+}
+
+/// Queues a retry of a checker request that timed out on slow disks or behind a log, if time
+/// remains. Returns whether it did.
+pub(crate) fn retry_if_delayed(
+    env: &mut Env,
+    (hosts, truth): (&Hosts, &mut GroundTruth),
+    invariant: &str,
+    kind: &Kind,
+    answer: &Answer,
+) -> bool {
+    let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
+    let is_slow = env.options.disk_us >= SLOW_DISK_US;
+    let is_of_checker = [MAJORITY_IS_LIVE, SITE_IS_LIVE, IS_AVAILABLE].contains(&invariant);
+    if !is_of_checker || !is_late || env.now_us >= truth.retries.until_us {
+        return false;
+    }
+    let waits = || matches!(kind, Kind::Read { key, .. } if awaits_catch_up(truth, hosts, key));
+    if !is_slow && !env.books.excuses("a read waited for a voter to catch up", waits()) {
+        return false;
+    }
+    let request = match kind {
+        Kind::Read { key, siblings, .. } => Request::Get { key: key.clone(), siblings: *siblings },
+        Kind::Write { key, .. } => probe(truth, key.clone()),
+        Kind::Bulk { .. }
+        | Kind::Query(_)
+        | Kind::Outcome { .. }
+        | Kind::Resend(_)
+        | Kind::Ordered(_)
+        | Kind::FinalRead { .. } => return false,
+    };
+    truth.retries.requests.push(request);
+    true
 }

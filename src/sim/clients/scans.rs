@@ -4,24 +4,17 @@
 use std::collections::BTreeSet;
 
 use peerage_core::api::Consistency;
-use peerage_core::hash::{BucketId, Key};
+use peerage_core::hash::Key;
 use serde::Deserialize;
 
 use super::io::Io;
-use super::{Answer, Kind, quoted};
-use crate::oracle::converged::await_steady_values;
+use super::search::Probe;
+use super::{Answer, quoted};
+use crate::machines::Hosts;
 use crate::oracle::{GroundTruth, Reach, Scan};
-use crate::scenario::Answered;
-use crate::search::Probe;
-use crate::world::{Hosts, World};
 
-/// Number of keys to explain in the quiescent cluster.
-const EXPLAINED: usize = 3;
-/// Time limit for the checks of the quiescent cluster, followed by their polling interval.
-const REST_US: u64 = 10_000_000;
-const POLL_US: u64 = 20_000;
 /// The invariant that a wrong count or listing violates.
-const COUNTED: &str = "C1 counts and scans are exact when idle";
+pub(crate) const COUNTED: &str = "C1 counts and scans are exact when idle";
 
 /// A SCAN, COUNT or EXPLAIN in progress.
 #[derive(Clone, Debug)]
@@ -50,7 +43,7 @@ pub(crate) enum Query {
         /// Whether the cluster is quiescent, so that the reply must match the disks exactly.
         at_rest: bool,
     },
-    /// A search, which `sim::search` sends and checks.
+    /// A search, which `search/` sends and checks.
     Search(Box<Probe>),
 }
 
@@ -102,7 +95,7 @@ impl Query {
 
     /// Moves a client on to the next node for the next page, if that one is serving. A scan at
     /// `local` stays in its site.
-    pub(super) fn connect(&self, io: &mut Io<'_>, client: usize) -> bool {
+    pub(crate) fn connect(&self, io: &mut Io<'_>, client: usize) -> bool {
         let (here, nodes, sites) = (io.node(client).unwrap_or(0), io.hosts.len(), io.truth.sites);
         let stays = matches!(self, Self::Scan { level: Consistency::Local, .. });
         let mut later = (1..=nodes).map(|ahead| (here + ahead) % nodes);
@@ -111,7 +104,7 @@ impl Query {
     }
 
     /// Checks a reply. Returns the scan if it has more pages.
-    pub(super) fn check(self, io: &mut Io<'_>, answer: &Answer) -> Option<Self> {
+    pub(crate) fn check(self, io: &mut Io<'_>, answer: &Answer) -> Option<Self> {
         if !answer.ok {
             return None;
         }
@@ -200,58 +193,13 @@ fn check_explained(
     }
 }
 
-/// Runs COUNT, EXPLAIN and SCAN once the cluster is quiescent and every key has been read, so
-/// that all replicas are up to date.
-pub(crate) fn check_at_rest(world: &mut World) {
-    let stored = await_steady_values(world, false);
-    let there = stored.iter().filter(|(_, values)| !values.is_empty());
-    let keys: BTreeSet<Key> = there.map(|(key, _)| key.clone()).collect();
-    if keys.len() < stored.len() {
-        // A count may include a key for a second after its expiry.
-        world.run_until(world.env.now_us + 1_000_000);
-    }
-    let exactly = Some(keys.len() as u64);
-    let mut queries = vec![Query::Count { level: Consistency::All, exactly }];
-    let GroundTruth { history, ordered, final_values, .. } = &world.truth;
-    // A purge could come between the reply and the look at the disks.
-    let is_steady =
-        |key: &&Key| history.events_of(key).iter().all(|&dot| !history.is_expired(key, dot));
-    let causal = final_values
-        .keys()
-        .filter(|key| key.bucket == BucketId::default() && !ordered.is_ordered(key));
-    let explained = causal.filter(is_steady).take(EXPLAINED).cloned();
-    queries.extend(explained.map(|key| Query::Explain { key, at_rest: true }));
-    let mut scan = Query::scan(100, Consistency::Quorum, world.env.now_us);
-    if let Query::Scan { exactly, .. } = &mut scan {
-        *exactly = Some(keys);
-    }
-    queries.push(scan);
-    let end_us = world.env.now_us + REST_US;
-    for (client, query) in world.clients.checkers().cycle().zip(queries) {
-        while world.env.now_us < end_us && !world.clients.json[client].is_idle() {
-            world.run_until(world.env.now_us + POLL_US);
-        }
-        world.with_clients(|clients, io| {
-            let (checker, place) = (&mut clients.json[client], client % io.hosts.len());
-            if checker.is_idle() && io.connect(client, Some(place)) {
-                checker.ask(io, Kind::query(query), Some((Answered::Ok, COUNTED)));
-                io.env.books.check("C1");
-            } else {
-                io.env.books.skip("C1");
-            }
-        });
-    }
-    while world.env.now_us < end_us && !world.clients.are_idle() {
-        world.run_until(world.env.now_us + POLL_US);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::clients::Clients;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
+    use crate::world::World;
 
     /// The invariants that are violated if, in a cluster under load, a request gets this reply.
     fn broken(query: impl FnOnce(&World) -> (Query, String)) -> Vec<&'static str> {

@@ -11,14 +11,13 @@ use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::Options;
-use crate::scenario::{Context, Forgery, ONLY_IF, Request};
-use crate::world::{Env, Place};
+use crate::machines::Env;
+use crate::scenario::keyspace::VALUE_BYTES_MAX;
+use crate::scenario::options::Options;
+use crate::scenario::{Context, Forgery, ONLY_IF, Place, Request};
 
 /// With `moves_on`, the active window covers one key in this many.
 const MOVES: usize = 6;
-/// Maximum size of a random value: larger than the largest disk page.
-pub(crate) const VALUE_BYTES_MAX: usize = 9_000;
 
 /// Draws one operation.
 pub(crate) struct Workload<'a> {

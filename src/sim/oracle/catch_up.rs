@@ -5,9 +5,10 @@ use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::PartitionId;
 
 use super::GroundTruth;
-use crate::world::health::Condition;
-use crate::world::{Hosts, Place, Process};
-use crate::{Fault, World};
+use super::health::Condition;
+use crate::machines::{Env, Hosts, Process};
+use crate::scenario::Place;
+use crate::scenario::faults::Fault;
 
 /// A node that has started in an otherwise healthy cluster.
 #[derive(Debug)]
@@ -39,8 +40,13 @@ impl CatchUp {
 }
 
 /// Compares what a node says with how far it is, if it is being watched.
-pub(crate) fn check(world: &mut World, place: Place) {
-    let World { catch_up, hosts, truth, env, .. } = world;
+pub(crate) fn check(
+    catch_up: &mut Option<CatchUp>,
+    env: &mut Env,
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    place: Place,
+) {
     let Some(mut watched) = catch_up.take_if(|it| it.place == place) else { return };
     env.books.check("V4");
     watched.goals.retain(|&(id, goal)| position(hosts, place, id) < Some(goal));

@@ -4,35 +4,15 @@
 //! Durability is read from the simulated disks. The sequence numbers by which nodes hold back
 //! output are under test, so the oracle does not use them.
 
-use peerage_core::causality::{Dot, Object, PartitionClock};
+use peerage_core::causality::{Dot, Object};
 use peerage_core::hash::{Key, PartitionId};
 use serde::Deserialize;
 
-use super::cluster::sites::in_site;
 use super::{GroundTruth, Reach, WriteId};
-use crate::world::{Hosts, Place};
-
-/// A claim that an outgoing message makes about its sender's state.
-#[derive(Clone, Debug)]
-pub(crate) enum Statement {
-    /// The sender knows these events and this object of a key.
-    Knows {
-        partition: PartitionId,
-        key: Key,
-        /// Events in addition to those of the object.
-        dots: Vec<Dot>,
-        object: Object,
-        /// Whether the sender claims to store all of this itself. Otherwise it may be relaying
-        /// another node's data, and only its own events must be on its disk.
-        holds: bool,
-    },
-    /// These events are durable on the sender.
-    Durable(Vec<(PartitionId, Dot)>),
-    /// These events of a key are durable on the sender, as a hint for one of the key's replicas.
-    Kept(PartitionId, Key, Vec<Dot>),
-    /// Everything that this partition clock covers is durable on the sender.
-    Clock(PartitionId, PartitionClock),
-}
+use crate::machines::Hosts;
+use crate::machines::process::pending_calls::Statement;
+use crate::scenario::Place;
+use crate::scenario::sites::in_site;
 
 /// The number of durable copies that a write's reply reports.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -45,50 +25,52 @@ pub(crate) struct Acks {
 
 const O1: &str = "O1 nothing is sent before it is durable";
 
-impl Statement {
-    /// Checks a claim of a message that is about to leave a node.
-    pub(crate) fn check(&self, truth: &mut GroundTruth, hosts: &Hosts, place: Place) {
-        match self {
-            Self::Knows { partition, key, dots, object, holds } => {
-                let actor = if *holds { None } else { hosts[place].actor() };
-                let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor;
-                let dots = dots.iter().copied().chain(object.dots());
-                let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
-                check_known(truth, (place, *partition, key), &told);
-                check_values(truth, place, *partition, key, object);
+/// Checks a claim of a message that is about to leave a node.
+pub(crate) fn check_statement(
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    place: Place,
+    statement: &Statement,
+) {
+    match statement {
+        Statement::Knows { partition, key, dots, object, holds } => {
+            let actor = if *holds { None } else { hosts[place].actor() };
+            let is_judged = |dot: Dot| *holds || Some(dot.actor) == actor;
+            let dots = dots.iter().copied().chain(object.dots());
+            let told: Vec<Dot> = dots.filter(|&dot| is_judged(dot)).collect();
+            check_known(truth, (place, *partition, key), &told);
+            check_values(truth, place, *partition, key, object);
+        }
+        Statement::Durable(events) => {
+            let missing = events.iter().find(|&&event| !truth.is_on_disk(place, event)).copied();
+            if let Some((_, dot)) = missing {
+                let text = format!(
+                    "n{} reports {dot} as durable, but it was never on its disk",
+                    place + 1
+                );
+                truth.violate(O1, text);
             }
-            Self::Durable(events) => {
-                let missing =
-                    events.iter().find(|&&event| !truth.is_on_disk(place, event)).copied();
-                if let Some((_, dot)) = missing {
-                    let text = format!(
-                        "n{} reports {dot} as durable, but it was never on its disk",
-                        place + 1
-                    );
-                    truth.violate(O1, text);
-                }
+        }
+        Statement::Kept(partition, key, dots) => {
+            let is_missing = |dot: &&Dot| !is_kept(truth, place, key, (*partition, **dot));
+            if let Some(dot) = dots.iter().find(is_missing) {
+                let text = format!(
+                    "n{} reports that it stores {dot}, but it was never on its disk",
+                    place + 1
+                );
+                truth.history.violate(O1, key, text);
             }
-            Self::Kept(partition, key, dots) => {
-                let is_missing = |dot: &&Dot| !is_kept(truth, place, key, (*partition, **dot));
-                if let Some(dot) = dots.iter().find(is_missing) {
-                    let text = format!(
-                        "n{} reports that it stores {dot}, but it was never on its disk",
-                        place + 1
-                    );
-                    truth.history.violate(O1, key, text);
-                }
-            }
-            Self::Clock(partition, clock) => {
-                let known =
-                    |event: &&(PartitionId, Dot)| event.0 == *partition && clock.contains(event.1);
-                let early = truth.ledger.all_in_memory(place).find(known).copied();
-                if let Some((_, dot)) = early {
-                    let text = format!(
-                        "the clock sent by n{} includes {dot}, which is not yet durable",
-                        place + 1
-                    );
-                    truth.violate(O1, text);
-                }
+        }
+        Statement::Clock(partition, clock) => {
+            let known =
+                |event: &&(PartitionId, Dot)| event.0 == *partition && clock.contains(event.1);
+            let early = truth.ledger.all_in_memory(place).find(known).copied();
+            if let Some((_, dot)) = early {
+                let text = format!(
+                    "the clock sent by n{} includes {dot}, which is not yet durable",
+                    place + 1
+                );
+                truth.violate(O1, text);
             }
         }
     }

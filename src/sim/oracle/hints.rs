@@ -9,7 +9,8 @@ use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{HINT_BUCKET, Record, hinted};
 
 use super::GroundTruth;
-use crate::world::{Hosts, Place};
+use crate::machines::Hosts;
+use crate::scenario::Place;
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
@@ -71,12 +72,12 @@ impl Hints {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use peerage_core::causality::{Actor, Dots, Object};
 
     use super::*;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
     use crate::world::World;
-    use peerage_core::causality::{Actor, Dots, Object};
 
     /// A hint whose context covers two events of `k` and which lists `named` as its dots.
     fn item(named: &[Dot]) -> ReplicaItem {

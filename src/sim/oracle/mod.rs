@@ -1,7 +1,8 @@
 //! Oracles: invariant checkers that use the simulator's global view, which no node has.
 //!
-//! Each oracle has its own file. It runs on an event or at the end of the run, reads the hosts and
-//! the `GroundTruth`, and reports the id and name of a violated invariant to the history.
+//! Each oracle has its own file. It reads the hosts and the `GroundTruth`, and reports the id and
+//! name of a violated invariant to the history. The oracles in this folder only watch. Those that
+//! drive the cluster are in `checks/`, and those of one workload are beside it in `workloads/`.
 //!
 //! # Invariants
 //!
@@ -118,39 +119,33 @@
 //! * Search hits must pass the checks of reads (L1 with a primary), and so must the keys that a
 //!   fresh search or a session leaves out.
 //!
-//! A new oracle is called from `world/mod.rs` on an event or from `run.rs` at the end, and has its
-//! id in `account.rs`.
+//! A new oracle is called from `world/mod.rs` on an event or from `run/mod.rs` at the end, and has
+//! its id in `run/account.rs`.
 
-pub(super) mod availability;
-pub(super) mod both_sides;
-pub(super) mod catch_up;
-pub(super) mod clock_size;
-pub(super) mod cluster;
-pub(super) mod contents;
-pub(super) mod converged;
-pub(super) mod durable_output;
-pub(super) mod health_checks;
+mod budget;
+pub(crate) mod catch_up;
+pub(crate) mod cluster;
+pub(crate) mod durable_output;
+pub(crate) mod health;
 mod hints;
 mod history;
-pub(super) mod intents;
-pub(super) mod ledger;
-pub(super) mod linearizability;
-pub(super) mod liveness;
-pub(super) mod order;
-pub(super) mod pages;
-pub(super) mod pending_calls;
-pub(super) mod quorums;
-pub(super) mod recovery;
+pub(crate) mod late_replies;
+pub(crate) mod ledger;
+pub(crate) mod linearizability;
+pub(crate) mod order;
+pub(crate) mod ordered;
+pub(crate) mod quorums;
+pub(crate) mod recovery;
+pub(crate) mod repairs;
 mod truth;
-pub(super) mod write_observer;
+pub(crate) mod write_observer;
 
-pub(super) use cluster::layouts::Layouts;
-pub(super) use cluster::paxos::Promises;
-
-pub(super) use durable_output::{Acks, Statement};
+pub(crate) use cluster::layouts::Layouts;
+pub(crate) use cluster::paxos::Promises;
+pub(crate) use durable_output::Acks;
 pub use history::{Claim, Fate, History, Mint, Reader, Scan, Seen, Violation, Witnessed, WriteId};
-pub(super) use history::{Reach, Read};
-pub(super) use truth::GroundTruth;
+pub(crate) use history::{Reach, Read};
+pub(crate) use truth::GroundTruth;
 
 // The released name.
 #[doc(hidden)]

@@ -13,7 +13,8 @@ use peerage_core::hash::PartitionId;
 use peerage_core::store::{Damage, DiskError};
 
 use super::GroundTruth;
-use crate::world::{Hosts, Place};
+use crate::machines::Hosts;
+use crate::scenario::Place;
 
 /// Checks the result of a process's log replay.
 pub(crate) fn check_replay(

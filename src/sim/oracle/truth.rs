@@ -7,16 +7,17 @@ use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
+use super::budget::Budget;
 use super::cluster::ring_watch::RingWatch;
+use super::health::Health;
 use super::history::levels::OldLevel;
+use super::late_replies::CheckerRetries;
 use super::ledger::{Event, Ledger};
-use super::liveness::CheckerRetries;
+use super::ordered::Ordered;
 use super::{Claim, History, WriteId};
-use crate::faults::budget::Budget;
-use crate::ordered::Ordered;
+use crate::machines::{Env, Hosts};
+use crate::scenario::Place;
 use crate::scenario::sites::Sites;
-use crate::world::health::Health;
-use crate::world::{Env, Hosts, Place};
 
 #[derive(Debug, Default)]
 pub(crate) struct GroundTruth {

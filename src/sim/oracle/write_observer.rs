@@ -11,13 +11,12 @@ use peerage_core::shard::{Batch, Record, Seq};
 use peerage_core::store::Damage;
 
 use super::hints::Hints;
-use super::{GroundTruth, Mint};
-use crate::clients::workload::VALUE_BYTES_MAX;
-use crate::ordered;
-use crate::trace::payload::{Details, Facts};
-use crate::trace::{EventId, Lane, payload};
-use crate::world::process::Effect;
-use crate::world::{Env, Host, Hosts, Place, Process};
+use super::{GroundTruth, Mint, ordered};
+use crate::machines::{Env, Host, Hosts, Process};
+use crate::scenario::Place;
+use crate::scenario::keyspace::VALUE_BYTES_MAX;
+use crate::trace::payload::{self, Details, Facts};
+use crate::trace::{EventId, Lane};
 
 /// Identifies a put: node, process incarnation, shard and sequence number.
 pub(crate) type PutId = (Place, u64, u16, Seq);
@@ -41,17 +40,6 @@ struct Undurable {
     group: Option<u64>,
     /// The put's trace events, if the trace is kept.
     kept: Vec<EventId>,
-}
-
-impl Effect {
-    /// Whether the effect only reports a node's state to the oracles.
-    pub(crate) fn is_report(&self) -> bool {
-        let is_of_log = matches!(
-            self,
-            Self::Put(..) | Self::Durable(..) | Self::Recovered(..) | Self::Rebuilt(_)
-        );
-        is_of_log || matches!(self, Self::RolledBack | Self::Promised(..) | Self::Recalled(..))
-    }
 }
 
 impl WriteObserver {
@@ -252,12 +240,12 @@ fn is_at_the_cap(record: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use peerage_core::causality::{Actor, Dots, Object};
+
     use super::*;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
     use crate::world::World;
-    use peerage_core::causality::Actor;
-    use peerage_core::causality::{Dots, Object};
 
     /// A node that was rebuilt after data loss received one of its own events, which was still on
     /// disk, together with a new one. It crashed before the put was durable and recovered only the

@@ -9,8 +9,14 @@ use peerage_core::hash::{BucketId, Key};
 use peerage_core::ordering::CollectMap;
 use serde_json::{Value, json};
 
-use super::{Cluster, FinalValue};
-use crate::{Expectation, Fault, NodeFault, ParseError, RingStep, World};
+use crate::machines::Host;
+use crate::oracle::late_replies::LATE;
+use crate::scenario::Expectation;
+use crate::scenario::faults::{Fault, NodeFault, RingStep};
+use crate::scenario::file::ParseError;
+use crate::scenario::rehearsal::Cluster;
+use crate::trace::journal::FinalValue;
+use crate::world::World;
 
 /// The most keys whose final values are read, besides those that the scenario has expectations of.
 const VALUES_MAX: usize = 1_000;
@@ -40,8 +46,7 @@ fn ask(world: &mut World, commands: &[Value]) -> Vec<Value> {
             .map_while(Result::ok)
             .collect();
         replies.resize(commands.len(), Value::Null);
-        let is_late =
-            |it: &Value| crate::oracle::liveness::LATE.iter().any(|code| it["code"] == *code);
+        let is_late = |it: &Value| LATE.iter().any(|code| it["code"] == *code);
         if !replies.iter().any(|reply| reply.is_null() || is_late(reply)) {
             break;
         }
@@ -88,9 +93,7 @@ pub(super) fn set_up(world: &mut World, cluster: &Cluster) -> Result<(), ParseEr
             });
         }
         let epoch = world.truth.ring.newest.as_ref().map_or(0, |it| it.epoch);
-        world.wait(|it| {
-            it.hosts.iter().filter_map(crate::world::Host::layout).all(|it| it.epoch >= epoch)
-        });
+        world.wait(|it| it.hosts.iter().filter_map(Host::layout).all(|it| it.epoch >= epoch));
     }
     let single = buckets(world).into_iter().filter(|(_, it)| it["single_partition"] == true);
     world.clients.redis.single_partition = single.map(|(id, _)| id).collect();

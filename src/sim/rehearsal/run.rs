@@ -6,15 +6,22 @@ use peerage_core::cluster::{SITE_DEFAULT, qualified_zone};
 use peerage_core::marks;
 use peerage_core::ordering::OrderBy;
 
-use super::clients::{CONNECTIONS_MAX, RedisClients};
-use super::keys::{KeyShape, filling, usage};
-use super::summary::span;
-use super::workload::Workload;
-use super::{Rehearsal, Verdict, admin, losses};
+use super::admin;
+use crate::checks::purges::await_purges;
+use crate::checks::ring_changes::finish_ring_changes;
+use crate::checks::{converged, intents};
 use crate::clients::io::Connection;
-use crate::oracle::{converged, intents, quorums};
-use crate::world::SimEvent;
-use crate::{ParseError, Place, World, faults, run};
+use crate::machines::SimEvent;
+use crate::run;
+use crate::scenario::Place;
+use crate::scenario::file::ParseError;
+use crate::scenario::redis::keys::{KeyShape, filling, usage};
+use crate::scenario::redis::reply::Verdict;
+use crate::scenario::redis::workload::Workload;
+use crate::scenario::rehearsal::Rehearsal;
+use crate::text::span;
+use crate::workloads::rehearsed::{CONNECTIONS_MAX, RedisClients, losses};
+use crate::world::World;
 
 /// Time in which a new cluster measures its round trips and its clocks.
 const WARM_UP_US: u64 = 3_000_000;
@@ -122,7 +129,7 @@ fn drain(world: &mut World) {
 }
 
 fn check_final_state(world: &mut World, healed_us: u64) {
-    faults::finish_ring_changes(world);
+    finish_ring_changes(world);
     let all: Vec<Place> = (0..world.hosts.len()).collect();
     if !world.wait(|world| world.hosts.is_one_cluster(&all)) {
         return world.truth.violate("V1 a healed cluster is live", world.hosts.states());
@@ -132,7 +139,7 @@ fn check_final_state(world: &mut World, healed_us: u64) {
     converged::await_rebuilds(world);
     converged::await_convergence(world);
     intents::await_resolution(world);
-    quorums::await_purges(world);
+    await_purges(world);
     admin::read_final_values(world);
     run::check_expected_values(world);
     world.env.trace.journal.lost = Some(losses::count(world, &[]));

@@ -6,11 +6,16 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::losses::Audit;
-use super::summary::{Counts, Summary};
-use super::workload::{Origin, Request};
-use super::{Rehearsal, Verdict, words};
-use crate::{Action, Fault, NodeFault, Outcome, ParseError, Place, RingStep, Step, Unsynced};
+use crate::report::summary::{Counts, Summary};
+use crate::run::Outcome;
+use crate::scenario::faults::{Fault, NodeFault, RingStep, Unsynced};
+use crate::scenario::file::ParseError;
+use crate::scenario::redis::reply::Verdict;
+use crate::scenario::redis::words;
+use crate::scenario::redis::workload::{Origin, Request};
+use crate::scenario::rehearsal::{Lines, Rehearsal};
+use crate::scenario::{Action, Place, Step};
+use crate::trace::journal::Audit;
 
 /// In a rolling restart: from a node's stop to its start, and the bounds for that to the next stop.
 const DOWN_US: u64 = 2_000_000;
@@ -65,7 +70,7 @@ impl Rehearsal {
     pub fn keep_only_workload(&mut self) {
         self.scenario.steps.clear();
         self.scenario.expects.clear();
-        self.lines = super::Lines::default();
+        self.lines = Lines::default();
         self.warnings.clear();
         self.scenario.options = self.scenario.options.clone().without_draws();
         let groups = self.nodes_by_site(&[]);

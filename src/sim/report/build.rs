@@ -12,8 +12,8 @@ use super::story::{
     VersionState,
 };
 use super::words::{cut_in_words, fault_in_words, options_in_words, tally_in_words};
-use crate::faults::Fault;
 use crate::run::Outcome;
+use crate::scenario::faults::Fault;
 use crate::trace::payload::{Facts, Parcel, Told};
 use crate::trace::{self, EventId, TraceEvent};
 
@@ -112,13 +112,13 @@ impl Builder<'_> {
         clients.sort_unstable();
         clients.dedup();
         let options = &scenario.options;
-        let piping = usize::from(options.pipelines) * crate::pipelines::CONNECTIONS;
+        let piping = usize::from(options.pipelines) * crate::workloads::pipelines::CONNECTIONS;
         let asking = scenario.clients.len()
             + options.clients
             + piping
             + usize::from(options.log.transactions > 0)
-                * (crate::transactions::uploads::CONNECTIONS
-                    + crate::transactions::backups::CONNECTIONS)
+                * (crate::workloads::transactions::uploads::CONNECTIONS
+                    + crate::workloads::transactions::backups::CONNECTIONS)
             + usize::from(options.log.transactions);
         for client in clients {
             self.lanes.insert(trace::Lane::Client(client), lanes.len());

@@ -13,23 +13,23 @@ pub(crate) mod requests;
 mod select;
 mod shiviz;
 mod story;
+pub mod summary;
 #[cfg(test)]
 mod tests;
 mod timeline;
-pub(crate) mod words;
+mod words;
 
 use std::collections::BTreeMap;
 
-use super::clients::SCENARIO;
-use super::oracle::Violation;
-use super::rehearsal::summary::Summary;
-use super::run::Outcome;
+use crate::clients::SCENARIO;
+use crate::oracle::Violation;
+use crate::run::Outcome;
 use build::Kept;
-
 pub use story::{
     Cut, FORMAT, Gap, Lane, LaneKind, Past, Row, RowKind, Story, Tone, VERSION, Version,
     VersionState,
 };
+use summary::Summary;
 
 /// Maximum rows in HTML and JSON reports, which keeps the diagram legible and the page below 1 MB.
 const ROWS_MAX: usize = 1_200;

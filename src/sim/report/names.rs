@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use peerage_core::causality::{Actor, Dot};
 use peerage_core::ordering::OrderBy;
 
+use crate::scenario::Place;
 use crate::trace::payload::Facts;
 use crate::trace::{Lane, TraceEvent};
-use crate::world::Place;
 
 /// Short names of actors.
 #[derive(Clone, Debug, Default)]

@@ -9,9 +9,10 @@ use peerage_core::ordering::OrderBy;
 use super::build::Kept;
 use super::select::{Focus, Selection, befalls};
 use super::story::{LaneKind, RowKind, Story};
-use crate::Outcome;
-use crate::rehearsal::summary::Summary;
-use crate::rehearsal::{Exchange, Verdict};
+use super::summary::Summary;
+use crate::run::Outcome;
+use crate::scenario::redis::reply::Verdict;
+use crate::trace::journal::Exchange;
 use crate::trace::payload::{self, Facts};
 use crate::trace::{EventId, Lane, TraceEvent};
 

@@ -12,9 +12,9 @@ use peerage_core::shard::message::CallId;
 
 use super::names::Names;
 use crate::run::Outcome;
+use crate::scenario::Place;
 use crate::trace::payload::Facts;
 use crate::trace::{EventId, Lane, TraceEvent};
-use crate::world::Place;
 
 /// A report has every key of a scenario's steps, if there are no more than these.
 const NAMED_KEYS_MAX: usize = 20;

@@ -9,11 +9,12 @@ use peerage_core::hash::{BucketId, Key};
 use serde_json::Value;
 
 use super::*;
-use crate::trace::Trace;
+use crate::run::run;
+use crate::scenario::faults::Fault;
+use crate::scenario::options::Options;
+use crate::scenario::{Action, Context, Expectation, Operation, Request, Scenario, Step};
 use crate::trace::payload::{Details, Facts};
-use crate::{
-    Action, Context, Expectation, Fault, Operation, Options, Request, Scenario, Step, run,
-};
+use crate::trace::{EventId, Trace};
 
 /// Two clients write one key on both sides of a network partition, and a node crashes and restarts.
 /// With `expects`, the run ends in a violation.
@@ -127,7 +128,7 @@ fn the_last_reply_causally_follows_earlier_requests() {
     let outcome = broken();
     let trace = &outcome.trace;
     let found = trace.events().iter().rposition(|event| event.kind == "answer");
-    let past = trace.causal_past(crate::EventId(found.expect("clients were answered")));
+    let past = trace.causal_past(EventId(found.expect("clients were answered")));
     let asked = past.iter().filter(|id| trace.events()[id.0].kind == "ask").count();
     assert!(asked >= 3, "the last answer has what was asked before in its past: {asked}");
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::story::{Lane, LaneKind, Row, RowKind, Story};
-use super::words::span;
+use crate::text::span;
 
 /// Maximum line width; longer lines are truncated.
 const COLUMNS_MAX: usize = 160;

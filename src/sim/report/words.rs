@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::OptionsExt;
-use crate::faults::{
+use crate::run::Outcome;
+use crate::scenario::OptionsExt;
+use crate::scenario::faults::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
     RotTarget,
 };
-use crate::run::Outcome;
 use crate::scenario::options::Options;
+use crate::text::span;
 
 /// Maximum number of node pairs to list individually.
 const PAIRS_MAX: usize = 4;
@@ -182,14 +183,4 @@ pub(super) fn tally_in_words(outcome: &Outcome) -> Vec<(&'static str, u64)> {
         ("messages", tally.messages),
         ("violations", outcome.violations.len() as u64),
     ]
-}
-
-/// Formats a duration.
-pub fn span(us: u64) -> String {
-    match us {
-        0 => String::from("0 s"),
-        1..1_000 => format!("{us} us"),
-        1_000..1_000_000 => format!("{}.{} ms", us / 1_000, us % 1_000 / 100),
-        1_000_000.. => format!("{}.{} s", us / 1_000_000, us % 1_000_000 / 100_000),
-    }
 }

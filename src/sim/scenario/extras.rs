@@ -5,10 +5,10 @@
 
 use peerage_core::planted::{AnyBug, ExtraBug};
 
+use super::hardware::Costs;
 use super::options::Options;
 use super::pin::Pin;
 use super::sites::{IndexSet, Sites};
-use crate::world::cpu::Costs;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]

@@ -105,7 +105,7 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Scenario;
+    use crate::scenario::Scenario;
 
     #[test]
     fn seeds_draw_every_old_level_with_and_without_an_upgrade() {

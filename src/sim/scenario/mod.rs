@@ -4,13 +4,21 @@
 //! scenario, which replays the run. So a failing run can be minimised by dropping steps, and saved
 //! as a file.
 
-pub(super) mod extras;
-pub(super) mod file;
+mod extras;
+pub(crate) mod faults;
+pub(crate) mod file;
+mod growth;
+pub(crate) mod hardware;
+pub(crate) mod keyspace;
 mod levels;
-pub(super) mod options;
-mod pin;
+pub(crate) mod options;
+pub(crate) mod ordered;
+pub(crate) mod pin;
 mod random;
-pub(super) mod sites;
+pub(crate) mod redis;
+pub(crate) mod rehearsal;
+pub(crate) mod ring_failure;
+pub(crate) mod sites;
 
 use std::fmt;
 
@@ -18,12 +26,11 @@ use bytes::Bytes;
 use peerage_core::api::Level;
 use peerage_core::hash::{Fingerprint, Key};
 
-use super::Conditional;
-use super::faults::Fault;
-use super::world::Place;
 pub use extras::OptionsExt;
+use faults::Fault;
 pub use levels::OptionsLevelExt;
 use options::Options;
+use ordered::Conditional;
 pub use random::{OptionsDrawExt, ScenarioExt};
 
 /// The complete input of a run: equal scenarios produce identical runs, event by event.
@@ -212,6 +219,9 @@ pub enum Expectation {
     Values(Key, Vec<Bytes>),
 }
 
+/// The index of a simulated node, from 0.
+pub type Place = usize;
+
 impl Scenario {
     /// The random scenario of a seed. It draws a mode, a few features and about half of the faults.
     pub fn random(seed: u64) -> Self {
@@ -235,7 +245,7 @@ impl Scenario {
     }
 
     /// The same scenario with its random load and faults replaced by these recorded steps.
-    pub(super) fn with_steps(&self, steps: Vec<Step>) -> Self {
+    pub(crate) fn with_steps(&self, steps: Vec<Step>) -> Self {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
         let mut options = self.options.clone();
@@ -269,7 +279,7 @@ impl Request {
 
     /// A fingerprint of this request alone, so that decisions based on it stay the same when the
     /// shrinker drops other steps.
-    pub(super) fn mark(&self) -> u64 {
+    pub(crate) fn mark(&self) -> u64 {
         let mut print = Fingerprint::default();
         for key in self.keys() {
             print.add(&key.bytes);
@@ -290,7 +300,7 @@ impl Request {
     }
 
     /// Number of writes in the request; each gets its own id in the history.
-    pub(super) fn writes(&self) -> u64 {
+    pub(crate) fn writes(&self) -> u64 {
         match self {
             Self::Set { .. } | Self::Delete { .. } | Self::Expire { .. } | Self::Conditional(_) => {
                 1

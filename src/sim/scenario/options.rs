@@ -10,9 +10,8 @@ use peerage_core::shard::SyncConfig;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::LogOptions;
-use crate::world::disk::DiskFaults;
-use crate::world::network::NetworkFaults;
+use super::hardware::{DiskFaults, NetworkFaults};
+use super::ordered::LogOptions;
 
 /// The parameters of a run. Times are in virtual microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,12 +6,10 @@
 
 use bytes::Bytes;
 use peerage_core::api::Mode;
-use peerage_core::cluster::{CAPACITY_DEFAULT, ClusterId, Layout, Role};
 use peerage_core::hash::Key;
-use peerage_core::ordering::CollectMap;
 
+use super::Place;
 use super::options::Options;
-use crate::world::{Host, Place};
 
 const KEY_BYTES_MAX: usize = 64;
 /// The most nodes of a scenario file.
@@ -21,9 +19,9 @@ const NODES_MAX: usize = 16;
 /// `LogOptions` is `Copy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pin {
-    key: [u8; KEY_BYTES_MAX],
+    pub(crate) key: [u8; KEY_BYTES_MAX],
     key_bytes: usize,
-    replicas: [Option<u8>; NODES_MAX],
+    pub(crate) replicas: [Option<u8>; NODES_MAX],
 }
 
 impl Pin {
@@ -66,35 +64,6 @@ impl Pin {
             }
         }
         Ok(())
-    }
-
-    /// Exchanges identities within each site, before any host has started.
-    pub(crate) fn assign_identities(&self, founders: &mut [Host], options: &Options) {
-        let roles = founders.iter().map(|host| (host.node, role(host))).collect_map();
-        let layout =
-            Layout::bootstrap(ClusterId::default(), options.partitions, options.replicas, roles);
-        let (sites, mut unassigned) = (options.sites(), self.replicas());
-        for &owner in layout.replica_set(self.key().token.partition(options.partitions)) {
-            let from = founders.iter().position(|host| host.node == owner);
-            let from = from.expect("the layout has only founders");
-            let rank = unassigned.iter().position(|&place| sites.of(place) == sites.of(from));
-            let Some(to) = rank.map(|rank| unassigned.remove(rank)) else { continue };
-            if let Ok([from, to]) = founders.get_disjoint_mut([from, to]) {
-                std::mem::swap(&mut from.node, &mut to.node);
-                std::mem::swap(&mut from.settings.public_key, &mut to.settings.public_key);
-            }
-        }
-    }
-}
-
-fn role(Host { settings, .. }: &Host) -> Role {
-    Role {
-        name: settings.name.clone(),
-        public_key: settings.public_key,
-        zone: settings.zone.clone(),
-        capacity: CAPACITY_DEFAULT,
-        cluster_addr: settings.cluster_addr.clone(),
-        client_addr: settings.client_addr.clone(),
     }
 }
 

@@ -19,12 +19,9 @@ use peerage_core::api::Mode;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::hardware::{Costs, SLOW_DISK_US};
 use super::options::Options;
-use super::{OptionsLevelExt, Scenario};
-use crate::Network;
-use crate::oracle::liveness::SLOW_DISK_US;
-use crate::world::Place;
-use crate::world::cpu::Costs;
+use super::{OptionsLevelExt, Place, Scenario};
 
 /// Tells this random stream from the others of a seed.
 const STREAM: u64 = 0x6665_6174_7572_6573;
@@ -115,7 +112,7 @@ pub impl Scenario {
             Xoshiro256PlusPlus::seed_from_u64(seed ^ HEALTH_STREAM).random();
         options.log.extras.disaster =
             Xoshiro256PlusPlus::seed_from_u64(seed ^ DISASTER_STREAM).random_ratio(1, 8);
-        crate::ring_failures::plan::draw_options(&mut options);
+        super::ring_failure::draw_options(&mut options);
         options.draw_level();
         options.draw_growth();
         options.draw_overload();
@@ -217,9 +214,7 @@ impl Options {
         self.log.transactions = sometimes(8, 2);
         self.search = sometimes(8, 1) > 0;
         // Nothing is promised about time while every link or every disk is bad.
-        let mut network = Network::default();
-        network.faults.clone_from(&self.network);
-        let has_deadlines = network.is_reliable(0, None) && self.disk_us < SLOW_DISK_US;
+        let has_deadlines = self.network.is_reliable() && self.disk_us < SLOW_DISK_US;
         let extras = &mut self.log.extras;
         extras.racers = sometimes(4, 3);
         extras.subscribers = sometimes(8, 2);

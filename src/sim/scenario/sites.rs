@@ -5,11 +5,12 @@
 //! stands for `available` for the *available clients*.
 
 use peerage_core::api::{Consistency, Level};
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{Layout, RoleExt};
 
+use super::keyspace::bucket_of;
 use super::options::Options;
-use super::{Operation, Request};
-use crate::ordered::bucket_of;
-use crate::world::Place;
+use super::{Operation, Place, Request};
 
 /// Most sites of a run.
 pub(crate) const SITES_MAX: usize = 4;
@@ -193,4 +194,17 @@ pub(crate) fn level_for(consistency: Consistency) -> Level {
     } else {
         consistency.level()
     }
+}
+
+/// Those of `nodes` that are in a site of the run. Without sites, all of them.
+pub(crate) fn in_site(
+    sites: &Sites,
+    layout: &Layout,
+    nodes: &[NodeId],
+    site: usize,
+) -> Vec<NodeId> {
+    let is_in_site = |node: &NodeId| {
+        sites.is_empty() || layout.roles.get(node).is_some_and(|it| it.site() == sites.name(site))
+    };
+    nodes.iter().copied().filter(is_in_site).collect()
 }

@@ -11,7 +11,10 @@
 //! queue carries beside the message bytes, never in them. World events are not ordered: one fault
 //! does not cause another. Invariant: a cause has a smaller id than its effect.
 
-pub(super) mod payload;
+pub(crate) mod account;
+pub(crate) mod journal;
+pub(crate) mod payload;
+pub(crate) mod tally;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,8 +23,9 @@ use std::ops::Range;
 use peerage_core::hash::Key;
 use peerage_core::ordering::OrderBy;
 
-use super::rehearsal::journal::Journal;
-use super::world::Place;
+use crate::scenario::Place;
+use account::Account;
+use journal::Journal;
 use payload::{Details, Facts};
 
 /// Number of events between hash checkpoints.
@@ -71,7 +75,7 @@ pub struct Trace {
     /// The cause of the next event.
     cause: Option<EventId>,
     /// It is kept here because [`crate::Outcome`] cannot gain fields.
-    pub(crate) account: crate::Account,
+    pub(crate) account: Account,
     pub(crate) journal: Journal,
     /// If set, the only times whose events are kept, the earliest last.
     windows: Option<Vec<Range<u64>>>,
@@ -89,7 +93,7 @@ impl Trace {
             marks: Vec::new(),
             kept,
             cause: None,
-            account: crate::Account::default(),
+            account: Account::default(),
             journal: Journal::default(),
             windows: None,
             has_skipped: false,
@@ -124,7 +128,7 @@ impl Trace {
 
     /// Stores an event, if events are kept, without hashing it. It must be determined by hashed
     /// events.
-    pub(super) fn keep(
+    pub(crate) fn keep(
         &mut self,
         at_us: u64,
         lane: Lane,
@@ -149,7 +153,7 @@ impl Trace {
     }
 
     /// Replaces the details of the last kept event.
-    pub(super) fn explain(&mut self, details: impl FnOnce() -> Details) {
+    pub(crate) fn explain(&mut self, details: impl FnOnce() -> Details) {
         let kept = self.kept.as_mut().filter(|_| !self.has_skipped);
         let Some(last) = kept.and_then(|kept| kept.last_mut()) else { return };
         let Details { text, keys, facts } = details();
@@ -157,12 +161,12 @@ impl Trace {
     }
 
     /// The cause of the next event.
-    pub(super) fn cause(&self) -> Option<EventId> {
+    pub(crate) fn cause(&self) -> Option<EventId> {
         self.cause
     }
 
     /// Sets the cause of the next event.
-    pub(super) fn resume(&mut self, cause: Option<EventId>) {
+    pub(crate) fn resume(&mut self, cause: Option<EventId>) {
         self.cause = cause;
     }
 

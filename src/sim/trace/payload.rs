@@ -15,8 +15,8 @@ use peerage_core::wire::peer::{self, Frame};
 use serde_json::Value;
 
 use super::EventId;
-use crate::faults::Fault;
-use crate::world::Place;
+use crate::scenario::Place;
+use crate::scenario::faults::Fault;
 
 /// Reports truncate values longer than this.
 const TEXT_BYTES_MAX: usize = 60;

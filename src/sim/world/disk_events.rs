@@ -7,11 +7,12 @@ use peerage_core::store::{DiskDone, DiskError, DiskOp, FileName};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use super::disk::{SECTOR_BYTES, WriteTarget};
-use super::{Env, Family, Hosts, Place};
-use crate::faults::growth::RESERVE_ONLY;
-use crate::faults::{BadWrite, DiskFault, Fault};
+use super::faults::growth::RESERVE_ONLY;
+use crate::machines::disk::{SECTOR_BYTES, WriteTarget};
+use crate::machines::{Env, Family, Hosts};
 use crate::oracle::GroundTruth;
+use crate::scenario::Place;
+use crate::scenario::faults::{BadWrite, DiskFault, Fault};
 
 /// The effect of an operation on a disk's files, as the ledger sees it.
 enum Change {
@@ -48,7 +49,7 @@ pub(crate) struct Disks<'a> {
 
 impl Disks<'_> {
     /// The latency of an operation; `what` tells apart those of one instant.
-    pub(super) fn delay_us(&self, place: Place, what: u64) -> u64 {
+    pub(crate) fn delay_us(&self, place: Place, what: u64) -> u64 {
         let usual = self.env.options.disk_us;
         let longest =
             self.hosts[place].disk_faults.slow_us(self.env.now_us).unwrap_or(usual).max(50);

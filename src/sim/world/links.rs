@@ -13,11 +13,14 @@ use peerage_core::cluster::{self, Hello, Secret};
 use peerage_core::wire::peer::{self, Frame};
 use rand::RngExt as _;
 
-use super::network::Copies;
-use super::process::place_of;
-use super::{Env, Family, Hosts, Place, Process, SimEvent, World, peer_auth};
-use crate::trace::payload::{Details, Facts};
-use crate::trace::{Lane, payload};
+use super::World;
+use crate::machines::events::Handshake;
+use crate::machines::network::Copies;
+use crate::machines::process::place_of;
+use crate::machines::{Env, Family, Hosts, Process, SimEvent, peer_auth};
+use crate::scenario::Place;
+use crate::trace::Lane;
+use crate::trace::payload::{self, Details, Facts};
 
 /// Interval between connection attempts.
 const REDIAL_US: u64 = 100_000;
@@ -56,23 +59,12 @@ impl Link {
     }
 }
 
-/// A handshake message.
-#[derive(Clone, Debug)]
-pub(crate) enum Step {
-    /// The dialler identifies itself.
-    Hello(String, Bytes),
-    /// The dialled node identifies itself or refuses.
-    Back(String, Result<Bytes, cluster::Refusal>),
-    /// The dialler accepts, which completes the handshake.
-    Done(Bytes),
-}
-
 impl Links {
     pub(super) fn new(hosts: usize) -> Self {
         Self { open: vec![BTreeMap::new(); hosts], dials: vec![BTreeSet::new(); hosts] }
     }
 
-    pub(super) fn get(&self, place: Place, peer: Place) -> Option<&Link> {
+    pub(crate) fn get(&self, place: Place, peer: Place) -> Option<&Link> {
         self.open[place].get(&peer)
     }
 
@@ -98,7 +90,7 @@ impl Links {
     }
 
     /// Sends a frame to a node, if there is a link.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         env: &mut Env,
         hosts: &Hosts,
@@ -164,13 +156,13 @@ impl Links {
     }
 
     /// The first handshake message for an address, if a host is there and there is no link yet.
-    fn hello_to(&self, hosts: &Hosts, place: Place, addr: &str) -> Option<(Place, Step)> {
+    fn hello_to(&self, hosts: &Hosts, place: Place, addr: &str) -> Option<(Place, Handshake)> {
         let to = place_of(addr).filter(|&to| to < hosts.len())?;
         if self.open[place].contains_key(&to) {
             return None;
         }
         let bytes = hosts[place].process.as_ref()?.greeting()?;
-        Some((to, Step::Hello(addr.to_owned(), bytes)))
+        Some((to, Handshake::Hello(addr.to_owned(), bytes)))
     }
 }
 
@@ -253,11 +245,11 @@ impl World {
         pid: Option<u64>,
         from: Place,
         from_pid: u64,
-        step: Step,
+        step: Handshake,
     ) {
         let own = (place, self.hosts[place].pid);
         if self.hosts[place].process.is_none() {
-            if let Step::Hello(addr, _) = step {
+            if let Handshake::Hello(addr, _) = step {
                 let reason = String::from("connection refused");
                 self.control(from, cluster::Input::DialFailed { addr, reason });
             }
@@ -267,7 +259,7 @@ impl World {
             return;
         }
         match step {
-            Step::Hello(addr, bytes) => {
+            Handshake::Hello(addr, bytes) => {
                 let Some(hello) = hello_of(&bytes) else { return };
                 let mine = self.hosts[place].process.as_ref().and_then(Process::greeting);
                 if let Some(mine) = mine.as_ref().and_then(hello_of) {
@@ -275,24 +267,24 @@ impl World {
                 }
                 let answer = self.admit(place, &hello, None);
                 let answer = answer.and_then(|()| mine.ok_or_else(starting));
-                greet(&mut self.env, own, Some(from_pid), from, Step::Back(addr, answer));
+                greet(&mut self.env, own, Some(from_pid), from, Handshake::Back(addr, answer));
             }
-            Step::Back(addr, Err(refusal)) => {
+            Handshake::Back(addr, Err(refusal)) => {
                 self.control(place, cluster::Input::Refused { dialed: Some(addr), refusal });
             }
-            Step::Back(addr, Ok(bytes)) => {
+            Handshake::Back(addr, Ok(bytes)) => {
                 let Some(hello) = hello_of(&bytes) else { return };
                 if self.admit(place, &hello, Some(addr.clone())).is_ok() {
                     let mine = self.hosts[place].process.as_ref().and_then(Process::greeting);
                     let Some(mine) = mine else { return };
                     let complete_us =
-                        greet(&mut self.env, own, Some(from_pid), from, Step::Done(mine));
+                        greet(&mut self.env, own, Some(from_pid), from, Handshake::Done(mine));
                     let (pid, generation) = (from_pid, hello.generation);
                     let link = Link { pid, generation, since_us: self.env.now_us, complete_us };
                     self.link(place, from, link, hello, Some(addr));
                 }
             }
-            Step::Done(bytes) => {
+            Handshake::Done(bytes) => {
                 let Some(hello) = hello_of(&bytes) else { return };
                 let (pid, generation, now_us) = (from_pid, hello.generation, self.env.now_us);
                 let link = Link { pid, generation, since_us: now_us, complete_us: now_us };
@@ -337,7 +329,7 @@ fn greet(
     (from, from_pid): (Place, u64),
     pid: Option<u64>,
     place: Place,
-    step: Step,
+    step: Handshake,
 ) -> u64 {
     let delay_us = if from == place {
         Some(1)

@@ -4,20 +4,9 @@
 //! borrow the world: they get the [`Env`] and, where they need them, the [`Hosts`] and the
 //! [`GroundTruth`]. This module does not judge the nodes' behaviour; the oracles do.
 
-pub(super) mod clock;
-pub(super) mod cpu;
-pub(super) mod disk;
-pub(super) mod disk_events;
-mod env;
-mod event_queue;
-pub(super) mod health;
-mod host;
-pub(super) mod links;
-pub(super) mod log_driver;
-pub(super) mod network;
-pub(super) mod peer_auth;
-pub(super) mod process;
-mod rng;
+mod disk_events;
+pub(crate) mod faults;
+mod links;
 
 use bytes::Bytes;
 use peerage_core::cluster;
@@ -25,174 +14,58 @@ use peerage_core::store::{DiskError, DiskOp, IoId, ReadId};
 use peerage_core::time::Now;
 use rand::RngExt as _;
 
-use super::application::Driver;
-use super::clients::Clients;
-use super::clients::io::{Connection, Io};
-use super::faults::{Fault, Operator, Planner, Stopping};
-use super::oracle::cluster::{levels, ring_watch};
-use super::oracle::write_observer::WriteObserver;
-use super::oracle::{Fate, GroundTruth, Layouts, Promises, contents, quorums, recovery};
-use super::scenario::{Operation, Scenario};
-use super::trace::payload::{Details, Facts};
-use super::trace::{Lane, payload};
-use crate::faults::Planned;
+use crate::clients::Clients;
+use crate::clients::application::Driver;
+use crate::clients::io::{Connection, Io};
+use crate::machines::process::{Effect, Shards};
+use crate::machines::{Env, Family, Hosts, Process, SimEvent};
 use crate::oracle::catch_up::{self, CatchUp};
-pub(super) use disk::SimDisk;
+use crate::oracle::cluster::{levels, ring_watch};
+use crate::oracle::repairs::on_repair;
+use crate::oracle::write_observer::WriteObserver;
+use crate::oracle::{GroundTruth, Layouts, Promises, durable_output, quorums, recovery};
+use crate::scenario::faults::Fault;
+use crate::scenario::{Place, Scenario};
+use crate::trace::Lane;
+use crate::trace::payload::{self, Details, Facts};
 use disk_events::Disks;
-pub(super) use env::Env;
-pub(super) use host::{Host, Hosts};
-use links::{Links, Step};
-pub(super) use network::Place;
-pub(super) use process::Process;
-use process::{Effect, Shards};
-pub(super) use rng::{Family, SimRng};
+use faults::{Operator, Planner};
+use links::Links;
 
 /// Maximum delay before a shard's turn; inputs that arrive meanwhile share that turn.
 const TURN_US: u64 = 40;
 /// Time limit for bootstrap, and for a healed cluster to serve again.
-pub(super) const SETTLING_US: u64 = 20_000_000;
+pub(crate) const SETTLING_US: u64 = 20_000_000;
 /// Polling interval when waiting for a condition.
-pub(super) const POLL_US: u64 = 100_000;
+pub(crate) const POLL_US: u64 = 100_000;
 
 /// A simulated cluster with its clients.
 #[derive(Debug)]
 pub struct World {
-    pub(super) scenario: Scenario,
-    pub(super) env: Env,
-    pub(super) hosts: Hosts,
-    pub(super) links: Links,
+    pub(crate) scenario: Scenario,
+    pub(crate) env: Env,
+    pub(crate) hosts: Hosts,
+    pub(crate) links: Links,
     /// The connections of all clients.
-    pub(super) connections: Vec<Connection>,
-    pub(super) clients: Clients,
+    pub(crate) connections: Vec<Connection>,
+    pub(crate) clients: Clients,
     /// The application that drives the clients in place of the random workload.
-    pub(super) driver: Option<Driver>,
-    pub(super) operator: Operator,
-    pub(super) truth: GroundTruth,
-    pub(super) puts: WriteObserver,
+    pub(crate) driver: Option<Driver>,
+    pub(crate) operator: Operator,
+    pub(crate) truth: GroundTruth,
+    pub(crate) puts: WriteObserver,
     /// The Paxos promises that acceptors have sent.
-    pub(super) promises: Promises,
+    pub(crate) promises: Promises,
     /// The layouts that nodes have agreed on.
-    pub(super) layouts: Layouts,
+    pub(crate) layouts: Layouts,
     /// The node that has just started, until it has caught up or something else happens.
-    pub(super) catch_up: Option<CatchUp>,
+    pub(crate) catch_up: Option<CatchUp>,
     /// If set, the run stops as soon as this invariant is violated.
-    pub(super) wanted: Option<&'static str>,
+    pub(crate) wanted: Option<&'static str>,
     /// Number of violations already in the trace.
     violations_noted: usize,
     /// Reusable buffer for a process's effects.
     effects: Vec<Effect>,
-}
-
-/// Counters of a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Events that entered a node's core: turns, disk completions, frames, requests, timers and
-    /// link changes.
-    pub events: u64,
-    /// Operations that clients began.
-    pub operations: u64,
-    /// Successful replies.
-    pub ok: u64,
-    /// Replies that said that nothing was applied.
-    pub refused: u64,
-    /// Operations whose outcome is not known.
-    pub unknown: u64,
-    /// Writes that OUTCOME reported as never applied.
-    pub not_applied: u64,
-    /// Process crashes.
-    pub crashes: u64,
-    /// Processes that stopped themselves because their disk failed.
-    pub ended: u64,
-    /// Power losses, counted per node.
-    pub power_losses: u64,
-    /// Network partitions.
-    pub partitions: u64,
-    /// Process pauses.
-    pub pauses: u64,
-    /// Wall-clock faults.
-    pub clock_jumps: u64,
-    /// Clogged links.
-    pub clogs: u64,
-    /// Messages truncated by a broken connection.
-    pub cut_short: u64,
-    /// Node slowdowns.
-    pub slow_nodes: u64,
-    /// Disks that were wiped or restored from a backup.
-    pub disks_replaced: u64,
-    /// Bit rot faults.
-    pub rotten_bits: u64,
-    /// Injected disk I/O errors.
-    pub disk_errors: u64,
-    /// Lost or misdirected writes.
-    pub writes_astray: u64,
-    /// Times that a disk was full.
-    pub disks_full: u64,
-    /// Times that a disk was slow or stuck.
-    pub disks_slow: u64,
-    /// Truncated client requests.
-    pub half_requests: u64,
-    /// Completed reads within a session.
-    pub session_reads: u64,
-    /// Completed scans.
-    pub walks: u64,
-    /// Faults skipped because they would have exceeded the fault budget.
-    pub spared: u64,
-    /// Keys with a violation caused by data loss that no node could detect.
-    pub excused_keys: u64,
-    /// Messages between nodes.
-    pub messages: u64,
-    /// Bytes of these messages.
-    pub bytes: u64,
-}
-
-impl Tally {
-    /// Counts a reply.
-    pub(super) fn count(&mut self, fate: Fate) {
-        match fate {
-            Fate::Acknowledged => self.ok += 1,
-            Fate::Open => self.unknown += 1,
-            Fate::Refused => self.refused += 1,
-        }
-    }
-}
-
-/// A scheduled event. A run moves tens of thousands of them, so large payloads are boxed.
-#[derive(Debug)]
-pub(super) enum SimEvent {
-    /// A disk operation of the log completes.
-    Disk { place: Place, pid: u64, id: IoId },
-    /// A read of an uncached record completes.
-    Read { place: Place, pid: u64, shard: u16, id: ReadId, op: DiskOp },
-    /// A shard runs one event-loop iteration.
-    Turn { place: Place, pid: u64, shard: u16 },
-    /// A timer fires.
-    Wake { place: Place, pid: u64, due_us: u64 },
-    /// A frame arrives.
-    Frame { place: Place, from: Place, pids: (u64, u64), bytes: Bytes },
-    /// A node dials an address.
-    Dial { place: Place, pid: u64, addr: String },
-    /// One of the three handshake messages arrives.
-    Greeting { place: Place, pid: Option<u64>, from: Place, from_pid: u64, step: Box<Step> },
-    /// A connection reset arrives.
-    Reset { place: Place, pid: u64, from: Place, from_pid: u64, sent_us: u64 },
-    /// A client's bytes arrive at a node.
-    ToNode { place: Place, pid: u64, client: usize, serial: u64, bytes: Bytes },
-    /// A node's bytes arrive at a client.
-    ToClient { client: usize, serial: u64, place: Place, pid: u64, bytes: Bytes },
-    /// A client begins its next operation.
-    Client { client: usize },
-    /// The timer of racers, probers and subscribers fires.
-    Tick,
-    /// A graceful stop goes on.
-    Stopping { place: Place, pid: u64, stage: Stopping },
-    /// A client's request times out.
-    Timeout { client: usize, operation: u64 },
-    /// A fault, or the recovery from one.
-    Fault(Fault),
-    /// A fault of the plan, which the account of the run counts.
-    Planned(Box<Planned>),
-    /// A scripted client request.
-    Ask(Box<Operation>),
 }
 
 impl World {
@@ -243,11 +116,11 @@ impl World {
     }
 
     /// Runs until `holds` is true. Returns `false` if that takes longer than [`SETTLING_US`].
-    pub(super) fn wait(&mut self, holds: impl Fn(&Self) -> bool) -> bool {
+    pub(crate) fn wait(&mut self, holds: impl Fn(&Self) -> bool) -> bool {
         self.wait_long(SETTLING_US, holds)
     }
 
-    pub(super) fn wait_long(&mut self, longest_us: u64, holds: impl Fn(&Self) -> bool) -> bool {
+    pub(crate) fn wait_long(&mut self, longest_us: u64, holds: impl Fn(&Self) -> bool) -> bool {
         let end_us = self.env.now_us + longest_us;
         while self.env.now_us < end_us {
             if holds(self) {
@@ -260,7 +133,7 @@ impl World {
     }
 
     /// Traces the violations found since the last call.
-    pub(super) fn note_violations(&mut self) {
+    pub(crate) fn note_violations(&mut self) {
         while let Some(violation) = self.truth.history.violations().get(self.violations_noted) {
             let (facts, text) = (Facts::Violation(self.violations_noted), violation.to_string());
             let keys = vec![violation.key.clone()];
@@ -317,7 +190,8 @@ impl World {
                 if self.hosts.is_alive(place, pid) && self.hosts[place].wakes_at == Some(due_us) {
                     self.hosts[place].wakes_at = None;
                     self.with(place, Process::on_wake);
-                    catch_up::check(self, place);
+                    let Self { catch_up, env, truth, hosts, .. } = self;
+                    catch_up::check(catch_up, env, truth, hosts, place);
                 }
             }
             // What a host sent as another node belongs to no link of the present one.
@@ -375,7 +249,7 @@ impl World {
     }
 
     /// Calls `act` on the clients, with what they may borrow.
-    pub(super) fn with_clients<T>(
+    pub(crate) fn with_clients<T>(
         &mut self,
         act: impl FnOnce(&mut Clients, &mut Io<'_>) -> T,
     ) -> T {
@@ -383,17 +257,17 @@ impl World {
         act(clients, &mut Io { env, hosts, connections, truth, driver })
     }
 
-    pub(super) fn disks(&mut self) -> Disks<'_> {
+    pub(crate) fn disks(&mut self) -> Disks<'_> {
         Disks { env: &mut self.env, hosts: &mut self.hosts, truth: &mut self.truth }
     }
 
     /// Passes an input to a node's control plane.
-    pub(super) fn control(&mut self, place: Place, input: cluster::Input) {
+    pub(crate) fn control(&mut self, place: Place, input: cluster::Input) {
         self.with(place, |process, now, out| process.on_control(now, input, out));
     }
 
     /// Calls `act` on a node's process and applies the resulting effects.
-    pub(super) fn with(
+    pub(crate) fn with(
         &mut self,
         place: Place,
         act: impl FnOnce(&mut Process, Now, &mut Vec<Effect>),
@@ -414,7 +288,8 @@ impl World {
         }
         self.effects = effects;
         ring_watch::observe(&mut self.truth, &self.hosts, place);
-        levels::observe(self, place);
+        let is_removed = |place| self.operator.is_removed(place);
+        levels::observe(&mut self.truth, &mut self.hosts, place, self.env.now_us, is_removed);
         self.hosts.plan_wake(&mut self.env, place);
     }
 
@@ -435,10 +310,12 @@ impl World {
                 self.env.schedule(delay, SimEvent::Read { place, pid, shard, id: read.id, op });
             }
             Effect::Send(to, bytes) => {
-                levels::check_frame(self, place, &bytes);
+                levels::check_frame(&mut self.truth, place, &bytes);
                 self.links.send(&mut self.env, &self.hosts, place, to, bytes);
             }
-            Effect::States(statement) => statement.check(&mut self.truth, &self.hosts, place),
+            Effect::States(statement) => {
+                durable_output::check_statement(&mut self.truth, &self.hosts, place, &statement);
+            }
             Effect::Close(node) => self.close_link(place, node),
             Effect::Turn(shard) => self.plan_turn(place, shard),
             Effect::Answer(client, bytes)
@@ -465,7 +342,7 @@ impl World {
                     });
                 }
             }
-            Effect::Repaired(key) => contents::on_repair(&mut self.truth, place, &key),
+            Effect::Repaired(key) => on_repair(&mut self.truth, place, &key),
             Effect::RolledBack => self.truth.forget(place),
             Effect::Rebuilt(shard) => {
                 quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);
@@ -503,7 +380,7 @@ impl World {
     }
 
     /// Sends a reply to a newline-JSON client.
-    fn answer(&mut self, place: Place, client: usize, bytes: Bytes) {
+    pub(crate) fn answer(&mut self, place: Place, client: usize, bytes: Bytes) {
         let (pid, delay) = (self.hosts[place].pid, self.env.wire_us(client));
         let serial = self.connections[client].serial;
         self.connections[client].reply_ms = self.hosts[place].clock.unix_ms(self.env.now_us);
@@ -546,7 +423,7 @@ impl World {
         }
     }
 
-    fn on_read(&mut self, place: Place, pid: u64, shard: u16, id: ReadId, op: DiskOp) {
+    pub(crate) fn on_read(&mut self, place: Place, pid: u64, shard: u16, id: ReadId, op: DiskOp) {
         if self.hosts.is_alive(place, pid) {
             let mut rng = self.env.rng_now(Family::Disk, place, 3);
             let result = self.disks().perform(place, op, &mut rng);
@@ -555,7 +432,7 @@ impl World {
     }
 
     /// Starts a process on a host that has none.
-    pub(super) fn start(&mut self, place: Place) {
+    pub(crate) fn start(&mut self, place: Place) {
         let host = &self.hosts[place];
         if host.process.is_some() || host.is_kept_down || self.operator.is_removed(place) {
             return;
@@ -580,7 +457,7 @@ impl World {
     }
 
     /// Kills a host's process. Each disk operation in flight completes or not, at random.
-    pub(super) fn stop(&mut self, place: Place) {
+    pub(crate) fn stop(&mut self, place: Place) {
         let host = &mut self.hosts[place];
         if host.process.take().is_none() {
             return;

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use peerage_core::cluster::Layout;
 
+use crate::machines::Hosts;
 use crate::oracle::GroundTruth;
-use crate::world::{Hosts, Place};
+use crate::scenario::Place;
 
 /// The layouts observed so far.
 #[derive(Debug, Default)]
@@ -56,11 +57,10 @@ impl Layouts {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
     use peerage_core::api::BucketChange;
     use peerage_core::cluster::ClusterId;
+
+    use super::*;
 
     #[test]
     fn conflicting_layouts_and_a_lost_bucket_are_violations() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use peerage_core::cluster::message::Ballot;
 
-use crate::world::Place;
+use crate::scenario::Place;
 
 /// The highest promise that each node has sent: the Paxos instance and the ballot.
 #[derive(Debug, Default)]

@@ -7,25 +7,25 @@ use peerage_core::causality::NodeId;
 use peerage_core::cluster::{Layout, LayoutRingExt, LayoutSitesExt};
 use peerage_core::hash::PartitionId;
 
-use super::sites::in_site;
+use crate::machines::Hosts;
 use crate::oracle::{GroundTruth, quorums};
-use crate::scenario::sites::SITES_MAX;
-use crate::world::{Hosts, Place};
+use crate::scenario::Place;
+use crate::scenario::sites::{SITES_MAX, in_site};
 
 #[derive(Debug, Default)]
 pub(crate) struct RingWatch {
     /// The number of copies of a key in each site of the first layout.
-    pub(in crate::oracle) founding_copies: [usize; SITES_MAX],
+    pub(crate) founding_copies: [usize; SITES_MAX],
     /// Whether each site has replicas in the newest layout, or is getting some.
     pub(crate) stocked_sites: [bool; SITES_MAX],
     /// The shards that have rebuilt their data, by node, process incarnation and shard.
-    pub(in crate::oracle) rebuilt: BTreeSet<(Place, u64, u16)>,
+    pub(crate) rebuilt: BTreeSet<(Place, u64, u16)>,
     /// The newest layout that any node has.
     pub(crate) newest: Option<Arc<Layout>>,
     /// A layout of every ring epoch.
-    pub(in crate::oracle) by_epoch: BTreeMap<u32, Arc<Layout>>,
+    pub(crate) by_epoch: BTreeMap<u32, Arc<Layout>>,
     /// The sum of the ring epochs of each node's shards, when it was last looked at.
-    pub(in crate::oracle) epochs: BTreeMap<Place, u64>,
+    pub(super) epochs: BTreeMap<Place, u64>,
     /// The lowest ring epoch in which each member may still count a quorum.
     pub(crate) oldest_epochs: BTreeMap<Place, u32>,
     /// Hosts that a command may still remove.

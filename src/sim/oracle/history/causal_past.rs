@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use peerage_core::causality::{Dot, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 
-use super::{Claim, Dots, Facts, Fate, History, Mint, Minted, Seen};
+use super::dots::Dots;
+use super::{Claim, Facts, Fate, History, Mint, Minted, Seen};
 
 impl History {
     /// The superseded events together with their causal pasts.

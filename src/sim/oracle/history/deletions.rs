@@ -13,7 +13,8 @@ use peerage_core::causality::{ActorExt, Dot, Entry, EntryExt, Object};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::RETRY_MARKERS_MAX;
 
-use super::{Claim, Dots, Facts, History, Read};
+use super::dots::Dots;
+use super::{Claim, Facts, History, Read};
 
 const GONE: &str = "T2 deleted values stay deleted";
 

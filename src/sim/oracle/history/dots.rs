@@ -116,8 +116,9 @@ impl fmt::Debug for Dots {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use peerage_core::causality::Actor;
+
+    use super::*;
 
     fn dots(numbers: &[u64]) -> Dots {
         numbers.iter().map(|&seq| Dot { actor: Actor(seq % 2), seq }).collect()

@@ -10,7 +10,8 @@ use peerage_core::api::RequestId;
 use peerage_core::causality::{Dot, Entry, EntryExt};
 use peerage_core::hash::{Key, PartitionId};
 
-use super::{Dots, Event, History, Read, Reader};
+use super::dots::Dots;
+use super::{Event, History, Read, Reader};
 
 const E1: &str = "E1 no expired value is returned";
 
@@ -190,9 +191,10 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use peerage_core::causality::Actor;
+
     use super::E1;
     use crate::oracle::history::*;
-    use peerage_core::causality::Actor;
 
     const HOME: PartitionId = PartitionId(0);
 

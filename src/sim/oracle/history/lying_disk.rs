@@ -3,8 +3,9 @@
 
 use peerage_core::hash::{Key, PartitionId};
 
-use super::{Dots, Event, History};
-use crate::world::Place;
+use super::dots::Dots;
+use super::{Event, History};
+use crate::scenario::Place;
 
 impl History {
     /// Records that a node's disk acknowledged these events without storing them.

@@ -13,7 +13,7 @@ mod dots;
 mod exemptions;
 mod expiry;
 mod forged;
-pub(super) mod levels;
+pub(crate) mod levels;
 mod lying_disk;
 mod previous;
 mod quorum_writes;
@@ -34,8 +34,8 @@ use peerage_core::causality::{Dot, Entry, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::BATCH_LOG_BUCKET;
 
+use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
-use crate::world::Place;
 use causal_past::join_shown;
 use dots::Dots;
 pub(crate) use reach::{Reach, Read};

@@ -5,8 +5,8 @@
 use peerage_core::api::Consistency;
 
 use super::{Event, History, Reader, Write, WriteId};
+use crate::scenario::Place;
 use crate::scenario::sites::{SITES_MAX, Sites};
-use crate::world::Place;
 
 /// The sets of replicas of which a request involves a majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,9 +129,10 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::oracle::{Claim, Fate};
     use peerage_core::hash::Key;
+
+    use super::*;
+    use crate::oracle::history::{Claim, Fate};
 
     #[test]
     fn a_read_is_owed_the_writes_whose_quorums_it_meets() {

@@ -118,11 +118,10 @@ impl History {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use peerage_core::causality::{Actor, NodeTag};
 
     use super::*;
-    use crate::oracle::{Claim, Violation};
-    use peerage_core::causality::{Actor, NodeTag};
-    use peerage_core::hash::PartitionId;
+    use crate::oracle::history::{Claim, Violation};
 
     /// The violations if a coordinator executes a write again after a restart, depending on whether
     /// it `stored` the first attempt and whether it `forgot` data.

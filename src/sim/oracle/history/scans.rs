@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 
-use super::{Dots, Facts, History, Reach, Read, Reader, WriteId};
+use super::dots::Dots;
+use super::{Facts, History, Reach, Read, Reader, WriteId};
 
 /// A full scan, as its client sees it.
 #[derive(Clone, Debug)]

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use peerage_core::causality::Dot;
 use peerage_core::hash::{Key, PartitionId};
 
-use super::{Dots, History, WriteId};
+use super::dots::Dots;
+use super::{History, WriteId};
 
 const S1: &str = "S1 session reads are monotonic";
 
@@ -109,9 +110,10 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use peerage_core::causality::Actor;
+
     use super::*;
     use crate::oracle::history::{Claim, Mint, Seen};
-    use peerage_core::causality::Actor;
 
     const HOME: PartitionId = PartitionId(0);
 

@@ -16,9 +16,6 @@ use bytes::Bytes;
 use peerage_core::api::Cause;
 use peerage_core::causality::{Actor, ActorExt, Dot, NodeId, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
-
-use crate::world::{Place, SimDisk};
-use file_records::{Clocks, Kept, SegmentFile};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{
@@ -26,6 +23,10 @@ use peerage_core::shard::{
 };
 use peerage_core::store::FileName;
 use peerage_core::store::inspect::{Inspected, InspectedKind, InspectedSegment, VALUE_BUCKET};
+
+use crate::machines::SimDisk;
+use crate::scenario::Place;
+use file_records::{Clocks, Kept, SegmentFile};
 
 /// An event: dots are minted per partition.
 pub(crate) type Event = (PartitionId, Dot);
@@ -629,14 +630,14 @@ fn events_in<'a>(records: impl Iterator<Item = &'a Inspected>) -> Option<Vec<Eve
 
 #[cfg(test)]
 mod tests {
+    use peerage_core::causality::{Dots, Entry, Object};
+    use peerage_core::time::Hlc;
+
     use super::*;
     use crate::clients::Clients;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
     use crate::world::World;
-    use peerage_core::api::Cause;
-    use peerage_core::causality::{Actor, Dots, Entry, Object};
-    use peerage_core::time::Hlc;
 
     /// A disk may silently lose a value or a batch's completion, but not a batch log.
     #[test]

@@ -9,7 +9,7 @@ use peerage_core::store::FileName;
 use peerage_core::store::inspect::{Inspected, InspectedKind, VALUE_BUCKET, referenced_value};
 
 use super::Ledger;
-use crate::world::Place;
+use crate::scenario::Place;
 
 /// The payload of every Value that a disk has held, by its name.
 pub(super) type Payloads = BTreeMap<Key, Bytes>;

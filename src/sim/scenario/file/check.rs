@@ -7,8 +7,8 @@ use peerage_core::api::{Consistency, Mode};
 use peerage_core::hash::Key;
 
 use super::fields::Parser;
-use crate::Options;
-use crate::ordered::bucket_of;
+use crate::scenario::keyspace::bucket_of;
+use crate::scenario::options::Options;
 use crate::scenario::{Action, Answered, Expectation, Operation, Request, Step};
 
 /// A write step of the file.

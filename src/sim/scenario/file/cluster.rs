@@ -26,9 +26,9 @@ use serde_json::json;
 
 use super::fields::{Fields, Parser, Value};
 use super::nodes::NodeNames;
-use crate::Options;
-use crate::rehearsal::Cluster;
+use crate::scenario::options::Options;
 use crate::scenario::pin::Pin;
+use crate::scenario::rehearsal::Cluster;
 
 /// Whether every cluster has this bucket.
 fn is_built_in(name: &str) -> bool {

@@ -39,11 +39,11 @@ use super::fields::{Fields, Parser, Value};
 use super::literals::{self, TIME_US_MAX};
 use super::steps::{self, Reader};
 use super::typed;
-use crate::ordered::bucket_of;
-use crate::rehearsal::Verdict;
-use crate::rehearsal::words::{self, Words};
-use crate::rehearsal::workload::{Expected, Origin, Request};
-use crate::{Operation, Place};
+use crate::scenario::keyspace::bucket_of;
+use crate::scenario::redis::reply::Verdict;
+use crate::scenario::redis::words::{self, Words};
+use crate::scenario::redis::workload::{Expected, Origin, Request};
+use crate::scenario::{Operation, Place};
 
 /// The `do` of these steps, which may be left out.
 pub(super) const REDIS: &str = "redis";

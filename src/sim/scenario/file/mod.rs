@@ -26,7 +26,7 @@ use std::fmt;
 use toml::de::DeTable;
 
 use super::Scenario;
-use crate::rehearsal::Rehearsal;
+use super::rehearsal::Rehearsal;
 use fields::Parser;
 
 /// Of a longer file only the first syntax error is reported, because all might not fit into memory.

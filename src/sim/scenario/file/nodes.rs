@@ -4,7 +4,7 @@ use toml::de::DeValue;
 
 use super::commands::one_or_more;
 use super::fields::{Parser, Value};
-use crate::Place;
+use crate::scenario::Place;
 use crate::scenario::sites::Sites;
 
 /// The nodes and sites that a file may name.

@@ -25,7 +25,8 @@ use toml::de::{DeTable, DeValue};
 use super::fields::{Fields, Parser, Value};
 use super::nodes::listed;
 use super::steps::{self, Reader};
-use crate::{Action, Fault, Kind, Step};
+use crate::scenario::faults::{Fault, Kind};
+use crate::scenario::{Action, Step};
 
 /// The words of the prompt, and those of scenarios that they stand for.
 pub(super) const SYNONYMS: [(&str, &str); 5] = [

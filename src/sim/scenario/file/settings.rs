@@ -8,9 +8,8 @@ use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::limits;
 
 use super::fields::{Fields, Parser, Value};
-use super::literals;
-use super::literals::TIME_US_MAX;
-use crate::Options;
+use super::literals::{self, TIME_US_MAX};
+use crate::scenario::options::Options;
 
 /// One setting.
 pub(super) struct Setting {

@@ -27,8 +27,8 @@ use super::fields::{Fields, Parser, Value};
 use super::literals::{quoted, time_text};
 use super::nodes::NodeNames;
 use super::write;
-use crate::Place;
-use crate::rehearsal::Cluster;
+use crate::scenario::Place;
+use crate::scenario::rehearsal::Cluster;
 use crate::scenario::sites::{NAME_BYTES_MAX, SITES_MAX, Sites};
 
 /// The longest one-way delay between sites.

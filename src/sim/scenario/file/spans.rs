@@ -2,7 +2,8 @@
 
 use peerage_core::ordering::OrderBy;
 
-use crate::{Action, Fault, NodeFault, RingStep, Step};
+use crate::scenario::faults::{Fault, NodeFault, RingStep};
+use crate::scenario::{Action, Step};
 
 /// The faults that undo this one; none if it cannot take `for`.
 pub(super) fn undoing(fault: &Fault) -> Vec<Fault> {

@@ -87,18 +87,19 @@ use peerage_core::planted::AnyBug;
 use toml::de::{DeTable, DeValue};
 
 use super::fields::{Fields, Parser, Value};
-use super::literals::TIME_US_MAX;
+use super::literals::{self, TIME_US_MAX};
 use super::nodes::{NodeNames, listed};
 use super::prompt::{RESUME, SYNONYMS};
-use super::{ParseError, check, commands, literals, settings, sites, spans};
-use crate::rehearsal::workload::Workload;
-use crate::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
+use super::{ParseError, check, commands, settings, sites, spans};
+use crate::scenario::faults::{Area, CATALOGUE, Fault, Kind, Part, Shape};
+use crate::scenario::options::Options;
+use crate::scenario::ordered::{Conditional, Verb};
+use crate::scenario::redis::workload::Workload;
+use crate::scenario::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
 use crate::scenario::sites::{Sites, level_for};
 use crate::scenario::{
-    Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Scenario, Step,
-};
-use crate::{
-    Area, CATALOGUE, Conditional, Fault, Kind, Options, OptionsExt, Part, Place, Shape, Verb,
+    Action, Answered, Context, Expectation, ONLY_IF, Operation, OptionsExt, Place, Request,
+    Scenario, Step,
 };
 
 /// The kinds of client request.

@@ -12,10 +12,12 @@ use proptest::sample::select;
 
 use super::literals::TIME_US_MAX;
 use super::settings;
-use crate::scenario::{Action, Answered, Context, Expectation, ONLY_IF, Operation, Request, Step};
-use crate::{
-    ClientFault, Fault, NodeFault, Options, OptionsDrawExt, OptionsExt, Place, Scenario,
-    ScenarioExt, Unsynced, run,
+use crate::run::run;
+use crate::scenario::faults::{ClientFault, Fault, NodeFault, Unsynced};
+use crate::scenario::options::Options;
+use crate::scenario::{
+    Action, Answered, Context, Expectation, ONLY_IF, Operation, OptionsDrawExt, OptionsExt, Place,
+    Request, Scenario, ScenarioExt, Step,
 };
 
 const NODES: usize = 5;

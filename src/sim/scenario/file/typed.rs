@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::rehearsal::Verdict;
-use crate::rehearsal::words::{self, Words};
-use crate::rehearsal::workload::Expected;
-use crate::{Answered, Conditional, Context, Request, Verb};
+use crate::scenario::ordered::{Conditional, Verb};
+use crate::scenario::redis::reply::Verdict;
+use crate::scenario::redis::words::{self, Words};
+use crate::scenario::redis::workload::Expected;
+use crate::scenario::{Answered, Context, Request};
 
 /// The command for a request, or the nearest if it has an [`obstacle`].
 pub(crate) fn words(request: &Request) -> Words {

@@ -8,8 +8,11 @@ use peerage_core::hash::Key;
 use super::literals::{jump_text, quoted, time_text};
 use super::steps::PAGE_KEYS;
 use super::{settings, sites};
-use crate::scenario::{Action, Answered, Context, Expectation, Operation, Request, Scenario, Step};
-use crate::{Conditional, Fault, Kind, OptionsExt, Part, Place, Verb};
+use crate::scenario::faults::{Fault, Kind, Part};
+use crate::scenario::ordered::{Conditional, Verb};
+use crate::scenario::{
+    Action, Answered, Context, Expectation, Operation, OptionsExt, Place, Request, Scenario, Step,
+};
 
 /// A value with at least this many trailing periods is written with `size` instead.
 const DOTS_MIN: usize = 40;

@@ -1,0 +1,45 @@
+//! Clock size oracle, invariant C4: the old actors of a node are retired.
+
+use peerage_core::api::Capability;
+use peerage_core::causality::NodeId;
+use peerage_core::cluster::{LayoutExt, LayoutRingExt};
+use peerage_core::hash::PartitionId;
+
+use crate::machines::Host;
+use crate::world::World;
+
+/// Time limit for retirement in a cluster at rest.
+const RETIRING_US: u64 = 30_000_000;
+/// One entry for the retired actors of a node, and one for its previous actor.
+const OLD_ENTRIES_MAX: usize = 2;
+
+/// Waits until no node has too many entries for its earlier starts in its clocks.
+pub(crate) fn await_retirements(world: &mut World) {
+    let find = |world: &World| world.hosts.iter().find_map(|host| oversized_clock(world, host));
+    world.wait_long(RETIRING_US, |world| find(world).is_none());
+    world.env.books.check("C4");
+    if let Some(text) = find(world) {
+        world.truth.violate("C4 old actors are retired", text);
+    }
+}
+
+/// Describes such a clock of one node, in a partition whose holders have the same events.
+fn oversized_clock(world: &World, host: &Host) -> Option<String> {
+    let (layout, actor) = (
+        host.layout().filter(|layout| layout.supports(Capability::ActorRetirement))?,
+        host.view()?.actor?,
+    );
+    (0..layout.partitions).map(PartitionId).find_map(|id| {
+        let clock_of = |node: NodeId| {
+            let process = world.hosts[*world.hosts.places.get(&node)?].process.as_ref()?;
+            Some(process.ready_replica(id)?.1)
+        };
+        let clock = clock_of(host.node)?;
+        let mut old = clock.bases();
+        old.retain(|other, _| other.tag() == actor.tag() && other < actor);
+        let is_equal =
+            |node: NodeId| clock_of(node).is_some_and(|it| it.lacks(clock) + clock.lacks(it) == 0);
+        (old.len() > OLD_ENTRIES_MAX && layout.holders(id).into_iter().all(is_equal))
+            .then(|| format!("{actor} keeps {old:?} in partition {}", id.0))
+    })
+}

@@ -1,0 +1,97 @@
+//! A part of invariant V1: every ring change finishes on a healed cluster.
+
+use super::liveness;
+use crate::machines::Process;
+use crate::scenario::Place;
+use crate::scenario::faults::RingStep;
+use crate::world::World;
+use crate::world::faults::{operator, sites};
+
+/// Time limit for the ring changes that are under way when all faults are healed, without the
+/// time that tiny comparison ranges add to each host's copy.
+const FINISHING_US: u64 = 90_000_000;
+/// Time after which the operator looks at a cluster that has not settled.
+const OPERATOR_US: u64 = 15_000_000;
+/// Time in which a command that was answered with `undecided` may still be decided.
+const UNDECIDED_US: u64 = 3_000_000;
+
+/// The time that a scenario's own rate limit adds to a copy of the largest node. Each replica may
+/// have to send each record, and all may fall to one shard, which has only its share of the rate.
+fn throttled_copy_us(world: &World) -> u64 {
+    /// About what a record takes in a listing and an answer, besides its values.
+    const RECORD_BYTES: usize = 200;
+    let options = &world.env.options;
+    let bytes_per_s = options.log.extras.sync_bytes_per_s / u64::from(options.shards);
+    if bytes_per_s == 0 {
+        return 0;
+    }
+    let stored_bytes = |place: Place| {
+        let records = world.truth.ledger.current(place);
+        let values = records.flat_map(|record| &record.object.entries);
+        values.map(|entry| RECORD_BYTES + entry.payload.len()).sum::<usize>()
+    };
+    let bytes = (0..world.hosts.len()).map(stored_bytes).max().unwrap_or(0) as u64;
+    bytes * u64::from(options.replicas) * 1_000_000 / bytes_per_s
+}
+
+/// Heals everything and lets the ring changes finish, and then the removed hosts join again.
+pub(crate) fn finish_ring_changes(world: &mut World) {
+    if !world.operator.has_commands && world.env.options.newcomers == 0 {
+        return;
+    }
+    world.operator.returning.clear();
+    world.heal();
+    let places: Vec<Place> = (0..world.hosts.len()).collect();
+    let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
+    let end_us = world.env.now_us + FINISHING_US + copies_us + throttled_copy_us(world);
+    let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
+    loop {
+        if let Some(site) = world.truth.budget.lost_site {
+            world.on_ring_step(world.truth.sites.places(site)[0], RingStep::RemoveSite);
+        }
+        if world.wait_long(OPERATOR_US, is_settled) {
+            world.run_until(world.env.now_us + UNDECIDED_US);
+        }
+        let is_settled = is_settled(world);
+        let removed: Vec<Place> = world.operator.removed.iter().copied().collect();
+        let new_site = (0..world.truth.sites.len()).find(|&it| !world.truth.ring.stocked_sites[it]);
+        if is_settled && removed.is_empty() && new_site.is_none() {
+            return;
+        }
+        if (!is_settled || removed.is_empty()) && world.env.now_us >= end_us {
+            let status = world.hosts.processes().find_map(Process::ring_status);
+            let text = format!("{status:?}; {}", world.hosts.states());
+            return world.truth.violate("V1 a ring change finishes", text);
+        }
+        if let Some(site) = new_site.filter(|_| is_settled && removed.is_empty()) {
+            let (place, step) = sites::first_replicas(&world.env.options, site);
+            world.on_ring_step(place, step);
+        } else if is_settled {
+            for place in removed {
+                world.join(place);
+            }
+        } else if world.truth.budget.lost_site.is_none() {
+            restart_stranded_newcomers(world);
+            let layout = world.truth.ring.newest.as_ref();
+            world.command(layout.and_then(|it| operator::advice(&world.env, &world.hosts, it)));
+        }
+    }
+}
+
+/// A newcomer whose seed, the first host, has left cannot find the cluster. The operator
+/// restarts it with the seeds that every host has by now.
+fn restart_stranded_newcomers(world: &mut World) {
+    if world.operator.removed.is_empty() {
+        return;
+    }
+    for (place, pid) in std::mem::take(&mut world.operator.first_seeds) {
+        let host = &world.hosts[place];
+        let view = host.view();
+        let is_stranded =
+            view.is_some_and(|it| it.layout.is_none() && !it.reaches(world.hosts[0].node));
+        if host.pid == pid && is_stranded {
+            world.stop(place);
+            world.start(place);
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Tells the causal oracle what the log does to its keys: deletes and whatever concerns a TTL.
+//!
+//! Such a write becomes an event when a replica first stores it, which proves that it was decided.
+//! What it replaced is read from its slot, because a stored record has lost most of its context.
+
+use std::rc::Rc;
+
+use peerage_core::causality::{ActorExt, Dot};
+use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::message::ReplicaItem;
+use peerage_core::shard::{AcceptedEntry, Record};
+
+use super::{Ordered, Values};
+use crate::oracle::write_observer::PutId;
+use crate::oracle::{History, Mint};
+use crate::scenario::Place;
+use crate::scenario::keyspace::is_pipeline_key;
+
+impl Ordered {
+    /// Remembers a slot that a replica has accepted.
+    pub(super) fn on_proposal(
+        &mut self,
+        history: &History,
+        partition: PartitionId,
+        slot: &Rc<AcceptedEntry>,
+        put: PutId,
+    ) {
+        for item in &slot.items {
+            if !is_causal(history, &item.key) {
+                continue;
+            }
+            for &dot in &item.dots {
+                let known = self.proposals.entry((partition, dot));
+                let known = known.or_insert_with(|| (Rc::clone(slot), put));
+                if slot.outbids(&known.0) {
+                    *known = (Rc::clone(slot), put);
+                }
+            }
+        }
+    }
+
+    /// Records the events of the log that a record is the first to store.
+    pub(super) fn observe_decided(
+        &mut self,
+        history: &mut History,
+        values: &Values,
+        place: Place,
+        record: &Record,
+    ) {
+        let (partition, key) = (record.partition, &record.key);
+        // For any other key, a proposal with the same dot is one that was never decided.
+        if !is_causal(history, key) {
+            return;
+        }
+        for &stored in record.dots.iter().filter(|dot| dot.actor.is_log()) {
+            if history.events_of(key).contains(&stored) {
+                continue;
+            }
+            let slot = self.proposals.get(&(partition, stored)).map(|(slot, _)| slot);
+            let item = match slot.iter().flat_map(|it| &it.items).find(|item| item.key == *key) {
+                Some(item) => item,
+
+                None => &without_vote(record),
+            };
+            // Only the last value of the slot is known. Earlier ones differ in their expiry.
+            let entry = item.object.entries.iter().find(|entry| item.dots.contains(&entry.dot));
+            for &dot in &item.dots {
+                let events = history.events_of(key);
+                if events.contains(&dot) {
+                    continue;
+                }
+                let is_replaced = |other: &Dot| item.object.supersedes(*other);
+                let replaced: Vec<Dot> = events.into_iter().filter(is_replaced).collect();
+                history.minted(Mint {
+                    place,
+                    partition,
+                    dot,
+                    key,
+                    value: entry.map(|entry| &entry.payload),
+                    expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
+                    replaced: &replaced,
+                    at_the_cap: false,
+                    request: slot
+                        .iter()
+                        .flat_map(|it| &it.requests)
+                        .find(|it| it.0 == dot)
+                        .map(|it| it.1),
+                    write: entry
+                        .and_then(|it| values.get(&(key.clone(), it.payload.clone())).copied()),
+                });
+            }
+            // No replica may ever store the value, if a retry marker deletes it on arrival.
+            history.put(key, &item.object);
+        }
+    }
+}
+
+/// The write of a lone replica, which stores no vote.
+fn without_vote(record: &Record) -> ReplicaItem {
+    let mut object = record.object.clone();
+    record.removed.iter().chain(&record.dots).for_each(|&dot| object.ctx.raise_to(dot));
+    ReplicaItem { key: record.key.clone(), object, dots: record.dots.to_vec(), stamp: None }
+}
+
+/// Whether the causal oracle follows a key. A pipeline's first write may use the log.
+fn is_causal(history: &History, key: &Key) -> bool {
+    history.has_key(key) || is_pipeline_key(key)
+}

@@ -1,0 +1,147 @@
+//! What a run really did: the invariants that it checked, the faults that it injected, and what it
+//! excused. "No violation" means little without that.
+//!
+//! The summary of `peerage sim run --seeds N` has three tables, which `-o json` gives as `account`.
+//! They count the runs that checked or skipped each invariant of their features; the faults planned
+//! and injected, and the runs with any; and the runs in which an oracle excused something, by
+//! reason. A fourth table counts the verdicts of the oracles that judge only at certain times.
+//!
+//! `.ci/floors.py` fails if an invariant is checked in less than 95 % of its runs, or a fault is
+//! injected in less than 3 % of all runs. A scenario of this repository fails its test if one of
+//! its faults is not injected.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::scenario::rehearsal::Warning;
+
+/// Reasons for exemptions that several oracles share.
+pub(crate) const LOST_WRITE: &str = "a disk lost a write unnoticed, or its only copy";
+pub(crate) const INVERTED_TIMESTAMPS: &str = "a later write got an earlier timestamp";
+
+const WARNINGS_SHOWN_MAX: usize = 10;
+
+/// The account of one run, or the sum of many.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Account {
+    /// By the id of the invariant. A run that lacks an invariant's feature does not count for it.
+    pub invariants: BTreeMap<&'static str, Checks>,
+    /// By the name of the fault.
+    pub faults: BTreeMap<&'static str, Injections>,
+    /// The number of runs in which an oracle excused something, by the reason.
+    pub exemptions: BTreeMap<&'static str, u64>,
+    /// How often an oracle came to each verdict.
+    pub verdicts: BTreeMap<&'static str, u64>,
+    /// What any run has found doubtful in the scenario file.
+    pub warnings: BTreeSet<Warning>,
+}
+
+/// Numbers of runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Checks {
+    pub checked: u64,
+    pub skipped: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Injections {
+    pub planned: u64,
+    pub injected: u64,
+    /// The runs that injected at least one.
+    pub runs: u64,
+    /// The steps of the scenario itself that were not injected.
+    pub scripted_missed: u64,
+}
+
+/// Keeps the account while a run goes on.
+#[derive(Debug, Default)]
+pub(crate) struct Bookkeeper {
+    pub(crate) account: Account,
+    /// The invariants whose checks have run, among those that say so themselves.
+    pub(crate) checked: BTreeSet<&'static str>,
+    pub(crate) skipped: BTreeSet<&'static str>,
+}
+
+impl Account {
+    pub fn add(&mut self, other: &Self) {
+        for (id, checks) in &other.invariants {
+            let sum = self.invariants.entry(id).or_default();
+            sum.checked += checks.checked;
+            sum.skipped += checks.skipped;
+        }
+        for (name, faults) in &other.faults {
+            let sum = self.faults.entry(name).or_default();
+            sum.planned += faults.planned;
+            sum.injected += faults.injected;
+            sum.runs += faults.runs;
+            sum.scripted_missed += faults.scripted_missed;
+        }
+        self.warnings.extend(other.warnings.iter().cloned());
+        for (verdict, count) in &other.verdicts {
+            *self.verdicts.entry(verdict).or_default() += count;
+        }
+        for (reason, runs) in &other.exemptions {
+            *self.exemptions.entry(reason).or_default() += runs;
+        }
+    }
+
+    /// The first warnings as lines for people.
+    pub fn shown_warnings(&self) -> Vec<String> {
+        let shown = self.warnings.iter().take(WARNINGS_SHOWN_MAX);
+        let more = self.warnings.len() - shown.len();
+        shown
+            .map(|warning| format!("warning: {warning}"))
+            .chain((more > 0).then(|| format!("and {more} more")))
+            .collect()
+    }
+
+    /// Each kind of scripted fault that was not injected, and how often.
+    pub fn missed_faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.faults.iter().map(|(name, it)| (*name, it.scripted_missed)).filter(|it| it.1 > 0)
+    }
+}
+
+impl Bookkeeper {
+    pub(crate) fn plan(&mut self, fault: &'static str, is_scripted: bool) {
+        let faults = self.account.faults.entry(fault).or_default();
+        faults.planned += 1;
+        faults.scripted_missed += u64::from(is_scripted);
+    }
+
+    /// Counts a fault that has taken effect. One that was armed first `may_be_scripted`.
+    pub(crate) fn inject(&mut self, fault: &'static str, may_be_scripted: bool) {
+        let faults = self.account.faults.entry(fault).or_default();
+        (faults.injected, faults.runs) = (faults.injected + 1, 1);
+        faults.scripted_missed = faults.scripted_missed.saturating_sub(may_be_scripted.into());
+    }
+
+    pub(crate) fn missed_faults(&self) -> Vec<(&'static str, u64)> {
+        self.account.missed_faults().collect()
+    }
+
+    pub(crate) fn warn(&mut self, line: Option<usize>, text: String) {
+        self.account.warnings.insert(Warning { line, text });
+    }
+
+    /// Notes that the checks of some invariants have run; `ids` are separated by spaces.
+    pub(crate) fn check(&mut self, ids: &'static str) {
+        self.checked.extend(ids.split(' '));
+    }
+
+    /// Notes that a check of an invariant was left out, whatever its other checks did.
+    pub(crate) fn skip(&mut self, id: &'static str) {
+        self.skipped.insert(id);
+    }
+
+    /// Counts one verdict of an oracle.
+    pub(crate) fn judge(&mut self, verdict: &'static str) {
+        *self.account.verdicts.entry(verdict).or_default() += 1;
+    }
+
+    /// Counts an exemption if it `applies`, and returns whether it does.
+    pub(crate) fn excuses(&mut self, reason: &'static str, applies: bool) -> bool {
+        if applies {
+            self.account.exemptions.insert(reason, 1);
+        }
+        applies
+    }
+}

@@ -1,0 +1,235 @@
+//! The sequential model of a Redis server: a map, changed by one command after the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::RngExt as _;
+use rand::rngs::Xoshiro256PlusPlus;
+
+use crate::clients::resp::replies::Reply;
+
+/// A TTL that outlasts every run, in seconds.
+const LONG_TTL_S: u64 = 1_000_000;
+/// The longest TTL of [`Command::SetBriefly`], in milliseconds.
+pub(super) const BRIEF_TTL_MS: u64 = 40;
+/// Calls a script that increments the key which follows.
+pub(super) const INCREMENT: &str = r#"EVAL "return redis.call('incr', KEYS[1])" 1"#;
+/// What stands for any positive reply to `TTL`.
+const SOME_TTL: &str = "some time";
+
+/// A command with its keys and values.
+#[derive(Clone, Debug)]
+pub(super) enum Command {
+    Get(String),
+    Mget(Vec<String>),
+    Exists(Vec<String>),
+    Ttl(String),
+    /// Lists the keys with this prefix; then come all keys that it may find.
+    Keys(String, Vec<String>),
+    Set(String, String, SetOption),
+    /// A `SET` whose value expires before the next pipeline. It ends its own pipeline.
+    SetBriefly(String, String),
+    Mset(Vec<(String, String)>),
+    Del(Vec<String>),
+    Expire(String),
+    Persist(String),
+    /// The start and the end of a command that adds 1 to what its key counts, and returns the sum.
+    Count(String, (&'static str, &'static str)),
+}
+
+/// The option of a `SET`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SetOption {
+    None,
+    Ex,
+    KeepTtl,
+}
+
+/// The value of each key, and whether it has a TTL.
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    values: BTreeMap<String, (String, bool)>,
+    /// Keys that may still hold a value with a brief TTL, for a node whose clock is wrong.
+    expired: BTreeSet<String>,
+}
+
+impl Command {
+    /// A reply to this command, as the model would write it.
+    pub(super) fn describe(&self, reply: &Reply) -> String {
+        match reply {
+            Reply::Null => nil(),
+            Reply::Text(ttl) if matches!(self, Self::Ttl(_)) && !ttl.starts_with('-') => {
+                String::from(SOME_TTL)
+            }
+            Reply::Text(text) | Reply::Error(text) => text.clone(),
+            Reply::Array(items) => {
+                let mut items: Vec<String> = items.iter().map(|item| self.describe(item)).collect();
+                if matches!(self, Self::Keys(..)) {
+                    items.sort();
+                }
+                list(items)
+            }
+        }
+    }
+
+    /// A random command on `keys`, which begin with `prefix`. `written` numbers the values.
+    pub(super) fn draw(
+        random: &mut Xoshiro256PlusPlus,
+        (prefix, keys): (&str, &[String]),
+        written: &mut u64,
+    ) -> Self {
+        let (kind, count) = (random.random_range(0..25_u8), random.random_range(1..=3));
+        let mut key = || keys[random.random_range(0..keys.len())].clone();
+        let mut value = || {
+            *written += 1;
+            format!("v{written}")
+        };
+        match kind {
+            0..5 => Self::Get(key()),
+            5 => Self::Mget((0..count).map(|_| key()).collect()),
+            6 => Self::Exists((0..count).map(|_| key()).collect()),
+            7 => Self::Ttl(key()),
+            8 => Self::Keys(prefix.to_owned(), keys.to_vec()),
+            9..13 => Self::Set(key(), value(), SetOption::None),
+            13 => Self::Set(key(), value(), SetOption::Ex),
+            14 => Self::Set(key(), value(), SetOption::KeepTtl),
+            15..18 => Self::SetBriefly(key(), value()),
+            18..20 => Self::Mset((0..count).map(|_| (key(), value())).collect()),
+            20..23 => Self::Del((0..count).map(|_| key()).collect()),
+            23 => Self::Expire(key()),
+            _ => Self::Persist(key()),
+        }
+    }
+
+    /// A random command on the counters, lists and hashes whose names begin with `prefix`.
+    pub(super) fn draw_count(random: &mut Xoshiro256PlusPlus, prefix: &str) -> Self {
+        let (name, words) = match random.random_range(0..8_u8) {
+            0 => return Self::Get(format!("{prefix}n")),
+            1..4 => ('n', ("INCR", "")),
+            4 => ('n', (INCREMENT, "")),
+            5 => ('h', ("HINCRBY", " f 1")),
+            _ => ('l', ("RPUSH", " x")),
+        };
+        Self::Count(format!("{prefix}{name}"), words)
+    }
+
+    /// The command as an inline RESP line, without its line end.
+    pub(super) fn line(&self) -> String {
+        match self {
+            Self::Get(key) => format!("GET {key}"),
+            Self::Mget(keys) => format!("MGET {}", keys.join(" ")),
+            Self::Exists(keys) => format!("EXISTS {}", keys.join(" ")),
+            Self::Ttl(key) => format!("TTL {key}"),
+            Self::Keys(prefix, _) => format!("KEYS {prefix}*"),
+            Self::Set(key, value, option) => match option {
+                SetOption::None => format!("SET {key} {value}"),
+                SetOption::Ex => format!("SET {key} {value} EX {LONG_TTL_S}"),
+                SetOption::KeepTtl => format!("SET {key} {value} KEEPTTL"),
+            },
+            Self::SetBriefly(key, value) => format!("SET {key} {value} PX {BRIEF_TTL_MS}"),
+            Self::Mset(items) => {
+                let items: Vec<String> = items.iter().map(|(k, v)| format!("{k} {v}")).collect();
+                format!("MSET {}", items.join(" "))
+            }
+            Self::Del(keys) => format!("DEL {}", keys.join(" ")),
+            Self::Expire(key) => format!("EXPIRE {key} {LONG_TTL_S}"),
+            Self::Persist(key) => format!("PERSIST {key}"),
+            Self::Count(key, (start, end)) => format!("{start} {key}{end}"),
+        }
+    }
+
+    /// The keys that it reads or writes.
+    pub(super) fn keys(&self) -> Vec<&String> {
+        match self {
+            Self::Get(key)
+            | Self::Ttl(key)
+            | Self::Set(key, ..)
+            | Self::SetBriefly(key, _)
+            | Self::Expire(key)
+            | Self::Count(key, _)
+            | Self::Persist(key) => vec![key],
+            Self::Mget(keys) | Self::Exists(keys) | Self::Keys(_, keys) | Self::Del(keys) => {
+                keys.iter().collect()
+            }
+            Self::Mset(items) => items.iter().map(|(key, _)| key).collect(),
+        }
+    }
+}
+
+impl Model {
+    /// Runs a command and returns its reply, in the notation of `replies`.
+    pub(super) fn run(&mut self, command: &Command) -> String {
+        let ok = String::from("OK");
+        match command {
+            Command::Get(key) => self.value(key),
+            Command::Mget(keys) => list(keys.iter().map(|key| self.value(key))),
+            Command::Exists(keys) => {
+                keys.iter().filter(|key| self.values.contains_key(*key)).count().to_string()
+            }
+            Command::Ttl(key) => String::from(match self.values.get(key) {
+                None => "-2",
+                Some((_, false)) => "-1",
+                Some((_, true)) => SOME_TTL,
+            }),
+            Command::Keys(prefix, _) => {
+                list(self.values.keys().filter(|key| key.starts_with(prefix)).cloned())
+            }
+            Command::Set(key, value, option) => {
+                let had_ttl = self.has_ttl(key);
+                let has_ttl = *option == SetOption::Ex || *option == SetOption::KeepTtl && had_ttl;
+                self.values.insert(key.clone(), (value.clone(), has_ttl));
+                self.expired.retain(|other| other != key || *option == SetOption::KeepTtl);
+                ok
+            }
+            Command::SetBriefly(key, _) => {
+                self.values.remove(key);
+                self.expired.insert(key.clone());
+                ok
+            }
+            Command::Mset(items) => {
+                self.expired.retain(|other| items.iter().all(|(key, _)| key != other));
+                let items = items.iter().map(|(key, value)| (key.clone(), (value.clone(), false)));
+                self.values.extend(items);
+                ok
+            }
+            Command::Del(keys) => {
+                keys.iter().filter_map(|key| self.values.remove(key)).count().to_string()
+            }
+            Command::Count(key, _) => {
+                let (count, _) = self.values.entry(key.clone()).or_default();
+                *count = (count.parse().unwrap_or(0_u64) + 1).to_string();
+                count.clone()
+            }
+            Command::Expire(key) => u8::from(self.set_ttl(key, true).is_some()).to_string(),
+            Command::Persist(key) => u8::from(self.set_ttl(key, false) == Some(true)).to_string(),
+        }
+    }
+
+    /// Whether clocks that are off by this much may make a node misjudge if a key has expired.
+    pub(super) fn may_be_misjudged(&self, key: &str, clock_error_us: u64) -> bool {
+        clock_error_us > 0 && self.expired.contains(key)
+            || clock_error_us > LONG_TTL_S * 1_000_000 / 4 && self.has_ttl(key)
+    }
+
+    fn value(&self, key: &str) -> String {
+        self.values.get(key).map_or_else(nil, |(value, _)| value.clone())
+    }
+
+    fn has_ttl(&self, key: &str) -> bool {
+        self.values.get(key).is_some_and(|(_, has_ttl)| *has_ttl)
+    }
+
+    /// Returns whether the key had a TTL; `None` = it does not exist.
+    fn set_ttl(&mut self, key: &str, has_ttl: bool) -> Option<bool> {
+        self.values.get_mut(key).map(|(_, had_ttl)| std::mem::replace(had_ttl, has_ttl))
+    }
+}
+
+/// How a null reply is written.
+fn nil() -> String {
+    String::from("nil")
+}
+
+/// How an array is written.
+fn list(items: impl IntoIterator<Item = String>) -> String {
+    format!("[{}]", items.into_iter().collect::<Vec<_>>().join(" "))
+}

@@ -1,0 +1,422 @@
+//! Redis clients on several nodes that race plain and log writes on the same keys, at `quorum`.
+//!
+//! Invariant K1: the replies and the final state of each key match a serial order that respects
+//! real time. Two kinds of write may take effect late. One of unknown outcome may do so at any
+//! time, except that the log must have finished it once all nodes have been healthy for
+//! [`PENDING_US`]. And below feature level 5, a plain write returns if it lost against a concurrent
+//! plain write that then expired. While clocks disagree on that expiry, nodes may show either
+//! write, which is counted as an exemption.
+//!
+//! Racers start together in bursts, and move on to new keys often, which keeps histories short.
+//!
+//! A value may also expire early or late by twice the run's largest clock error.
+
+mod checker;
+mod model;
+mod partitioner;
+mod workload;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use peerage_core::causality::ActorExt;
+use peerage_core::hash::Key;
+use peerage_core::shard::Record;
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+
+use super::final_reads::finish_reads;
+use crate::clients::Clients;
+use crate::clients::family::ClientFamily;
+use crate::clients::io::Io;
+use crate::clients::resp::Poll;
+use crate::clients::resp::replies::Reply;
+use crate::machines::{Family, SimEvent, SimRng};
+use crate::world::World;
+use checker::{Call, Loser, Outcome, Role};
+use model::{Command, WRONG_TYPE};
+use partitioner::Partitioner;
+use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
+
+const EARLY_LOSER: &str = "clocks disagreed on the expiry of a value with a sibling";
+const ONE_ORDER: &str = "K1 the writes of a key have one order";
+/// How the names of the racers' keys begin.
+const PREFIX: &str = "log:{race";
+/// Time for links to come up and for a pending slot to be decided.
+const PENDING_US: u64 = 6_000_000;
+/// The most bursts on the keys of one round.
+const BURSTS_MAX: u32 = 12;
+
+#[derive(Debug, Default)]
+pub(crate) struct Races {
+    pub(crate) connections: Range<usize>,
+    racers: Vec<Racer>,
+    workload: Option<Workload>,
+    partitioner: Option<Partitioner>,
+    round: u64,
+    bursts_left: u32,
+    /// The calls on each key, but for FLUSHDB, which has those of each database.
+    calls: BTreeMap<RaceKey, Vec<Call>>,
+    flushes: Vec<(u64, Call)>,
+    /// Keys that have a write of unknown outcome.
+    doubtful: Vec<RaceKey>,
+    /// Writes through the log of unknown outcome: the key and index of the call, and when it ended.
+    pending: Vec<(RaceKey, usize, u64)>,
+    /// The values that were written outside the log.
+    plain: BTreeSet<Bytes>,
+    /// When the last call began that a node below feature level 5 may have executed.
+    below_level_5_us: u64,
+    /// The final reads that have not succeeded and are not under way.
+    last_reads: Vec<Operation>,
+    is_finished: bool,
+    /// Writes whose clients were told that they took effect.
+    pub(crate) acknowledged: usize,
+}
+
+#[derive(Debug, Default)]
+struct Racer {
+    queue: VecDeque<Operation>,
+    /// The operation that is under way, as the call that it will be.
+    sent: Option<(Operation, Call)>,
+    /// The WATCH of the transaction that is under way.
+    watch: Option<Call>,
+}
+
+impl Races {
+    pub(crate) fn new(connections: Range<usize>, partitioner: Option<usize>, rng: &SimRng) -> Self {
+        let racers = connections.clone().map(|_| Racer::default()).collect();
+        let workload = Some(Workload::new(rng.at(Family::Wire, 0, 0, 3), partitioner.is_some()));
+        let partitioner = partitioner.map(|client| Partitioner { client, sent_us: None });
+        Self { connections, racers, workload, partitioner, ..Self::default() }
+    }
+
+    /// Adds an operation to the history.
+    fn record(&mut self, racer: usize, operation: &Operation, mut call: Call, now_us: u64) {
+        if operation.form == Form::Undeclared {
+            // Its last command is on the other key.
+            let mut second = call.clone();
+            second.commands = call.commands.split_off(call.commands.len() - 1);
+            if let Outcome::Done(replies) = &mut call.outcome {
+                second.outcome = Outcome::Done(replies.pop().into_iter().collect());
+            }
+            for (key, call) in [(operation.key, call), (operation.key.other(), second)] {
+                let part = Operation { key, form: Form::Script, commands: Vec::new() };
+                self.record(racer, &part, call, now_us);
+            }
+            return;
+        }
+        let is_write = call.commands.iter().any(|command| !command.is_read());
+        let is_unknown = call.outcome == Outcome::Unknown;
+        if is_unknown && !is_write || operation.form == Form::AbortedScript {
+            return;
+        }
+        call.ended_us = if is_unknown { u64::MAX } else { now_us };
+        self.acknowledged += usize::from(is_write && !is_unknown);
+        let (key, watch) = (operation.key, self.racers[racer].watch.take());
+        if is_unknown {
+            self.doubtful.push(key);
+            // Further writes would finish a pending slot, and many unknown calls slow the search.
+            self.bursts_left = self.bursts_left.saturating_sub(BURSTS_MAX / 3);
+            self.racers[racer].queue.clear();
+        }
+        let calls = self.calls.entry(key).or_default();
+        if operation.form == Form::Flush {
+            self.flushes.push((key.database(), call));
+        } else if operation.form == Form::Mset {
+            let second = Call { commands: call.commands.split_off(1), ..call.clone() };
+            calls.push(call);
+            self.calls.entry(key.other()).or_default().push(second);
+        } else {
+            let may_be_plain = matches!(
+                (operation.form, call.commands[0]),
+                (
+                    Form::Single,
+                    Command::Set(..) | Command::Delete | Command::Expire(..) | Command::Persist
+                )
+            );
+            self.pending.extend((is_unknown && !may_be_plain).then_some((
+                key,
+                calls.len(),
+                now_us,
+            )));
+            calls.push(call);
+            calls.extend(watch.filter(|_| matches!(operation.form, Form::Commit(_))));
+        }
+    }
+
+    /// If a call is a plain `SET`: the values of the concurrent ones that it may outlive.
+    fn winners<'a>(&'a self, key: RaceKey, call: &'a Call) -> impl Iterator<Item = u64> + 'a {
+        let is_plain = move |value: u64| self.plain.contains(value.to_string().as_bytes());
+        self.calls[&key].iter().filter_map(move |other| {
+            let (&[Command::Set(value, _)], &[Command::Set(winner, Some(..=BRIEF_TTL_MS))]) =
+                (&call.commands[..], &other.commands[..])
+            else {
+                return None;
+            };
+            let overlaps = other.began_us <= call.ended_us && call.began_us <= other.ended_us;
+            (overlaps
+                && other.began_us <= self.below_level_5_us
+                && winner != value
+                && is_plain(winner)
+                && is_plain(value))
+            .then_some(winner)
+        })
+    }
+
+    /// The plain writes of a key that may lie hidden beside a value with a brief TTL.
+    fn losers(&self, key: RaceKey) -> Vec<Loser> {
+        let pairs = self.calls[&key].iter().flat_map(|call| {
+            self.winners(key, call).map(|winner| Loser { call: call.clone(), winner })
+        });
+        pairs.collect()
+    }
+
+    /// Every call that may have affected a key.
+    fn history(&self, key: RaceKey) -> Vec<Call> {
+        let own = &self.calls[&key];
+        let is_repeated = |call: &&Call| self.winners(key, call).next().is_some();
+        let repeat = |call: &Call| {
+            let label = format!("{}, perhaps again,", call.label);
+            Call { ended_us: u64::MAX, outcome: Outcome::Unknown, label, ..call.clone() }
+        };
+        let first_us = own.iter().map(|call| call.began_us).min().unwrap_or(u64::MAX);
+        let flushes = self.flushes.iter().filter(|(database, _)| *database == key.database());
+        let flushes = flushes.map(|(_, call)| call).filter(|call| call.ended_us >= first_us);
+        own.iter()
+            .chain(flushes)
+            .cloned()
+            .chain(own.iter().filter(is_repeated).map(repeat))
+            .collect()
+    }
+
+    fn advance_all(&mut self, io: &mut Io<'_>) {
+        (0..self.racers.len()).for_each(|racer| self.advance(io, racer));
+        if let Some(partitioner) = &mut self.partitioner {
+            partitioner.tick(io, (!self.is_finished).then_some(self.round));
+        }
+    }
+
+    fn send(&mut self, io: &mut Io<'_>, racer: usize, operation: Operation) {
+        let client = self.connections.start + racer;
+        let mut random = io.env.rng_now(Family::Wire, client, 3);
+
+        let via = match (operation.form, io.node(client)) {
+            (Form::Commit(_), None) => return,
+            (Form::Commit(_), Some(place)) => place,
+            (_, Some(place)) if random.random() => place,
+            (_, _) => random.random_range(0..io.hosts.len()),
+        };
+        if !io.send_resp(client, via, &operation.pipeline()) {
+            return self.last_reads.extend(self.is_finished.then_some(operation));
+        }
+        let is_plain_read = operation.form == Form::Single && operation.commands[0].is_read();
+        let (role, commands) = match (operation.form, is_plain_read && !io.env.has_primary()) {
+            (Form::Watch(number), _) => (Role::Watch(number), Vec::new()),
+            (Form::Commit(number), _) => (Role::Commit(number), operation.commands.clone()),
+            (_, true) => (Role::PlainRead, operation.commands.clone()),
+            (_, false) => (Role::Atomic, operation.commands.clone()),
+        };
+        let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
+        let call =
+            Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
+        if !io.truth.history.has_level_since(5, began_us) {
+            self.below_level_5_us = began_us;
+        }
+        self.racers[racer].sent = Some((operation, call));
+    }
+
+    /// Takes the last reply of a pipeline, or none if it was lost. Returns whether it is a result.
+    fn on_reply(
+        &mut self,
+        now_us: u64,
+        racer: usize,
+        operation: &Operation,
+        mut call: Call,
+        reply: Option<&Reply>,
+    ) -> bool {
+        let describe = |replies: &[Reply]| {
+            let mut commands = call.commands.iter().cycle();
+            replies.iter().filter_map(|reply| Some(commands.next()?.describe(reply))).collect()
+        };
+        call.outcome = match (reply, operation.form) {
+            (Some(Reply::Error(error)), _) if error.starts_with("UNKNOWN") => Outcome::Unknown,
+            // A FLUSHDB that fails may have deleted some keys.
+            (None, _) | (Some(Reply::Error(_)), Form::Flush) => Outcome::Unknown,
+            (Some(Reply::Error(error)), _) if !error.starts_with(WRONG_TYPE) => return false,
+            (Some(Reply::Null), Form::Commit(_)) => return true,
+            (Some(_), Form::Mset | Form::Flush | Form::Watch(_)) => Outcome::Done(Vec::new()),
+            (Some(Reply::Array(replies)), form) if !matches!(form, Form::Single | Form::Strict) => {
+                Outcome::Done(describe(replies))
+            }
+            (Some(reply), _) => Outcome::Done(describe(std::slice::from_ref(reply))),
+        };
+        let is_result = call.outcome != Outcome::Unknown;
+        if let Form::Watch(number) = operation.form
+            && is_result
+        {
+            let racer = &mut self.racers[racer];
+            racer.watch = Some(Call { ended_us: now_us, ..call });
+            racer.queue.push_front(Operation { form: Form::Commit(number), ..operation.clone() });
+        } else {
+            self.record(racer, operation, call, now_us);
+        }
+        is_result
+    }
+}
+
+impl ClientFamily for Races {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Takes the replies of a racer, and sends its next operation.
+    fn advance(&mut self, io: &mut Io<'_>, racer: usize) {
+        let client = self.connections.start + racer;
+        if let Some((operation, call)) = self.racers[racer].sent.take() {
+            let reply = match io.poll_resp(client) {
+                Poll::Waiting => return self.racers[racer].sent = Some((operation, call)),
+                Poll::Answered(mut replies) => replies.pop(),
+                Poll::Lost => None,
+            };
+            if !self.on_reply(io.env.now_us, racer, &operation, call, reply.as_ref()) {
+                // The connection may still watch a key.
+                io.hang_up(client);
+                if self.is_finished {
+                    return self.last_reads.insert(0, operation);
+                }
+            }
+        }
+        let Self { racers, last_reads, .. } = self;
+        if let Some(operation) = racers[racer].queue.pop_front().or_else(|| last_reads.pop()) {
+            self.send(io, racer, operation);
+        }
+    }
+
+    /// Starts a burst of the racers that are idle, at every other tick on average.
+    fn tick(&mut self, io: &mut Io<'_>) {
+        self.advance_all(io);
+        let Self { racers, workload, round, bursts_left, doubtful, connections, .. } = self;
+        let Some(workload) = workload.as_mut() else { return };
+        if workload.random.random() {
+            return;
+        }
+        if *bursts_left == 0 {
+            (*round, *bursts_left) = (*round + 1, workload.random.random_range(2..=BURSTS_MAX));
+        }
+        *bursts_left -= 1;
+        let key = RaceKey { round: *round, is_second: workload.random.random_ratio(1, 4) };
+        let spread_us = 4 * io.env.options.network.delay_max_us;
+
+        for (racer, client) in racers.iter_mut().zip(connections.clone()) {
+            if racer.sent.is_none() && racer.queue.is_empty() {
+                for _ in 0..workload.random.random_range(1..=3) {
+                    racer.queue.push_back(workload.draw(key));
+                }
+                let looks_back = workload.random.random_ratio(1, 4);
+                let old = doubtful.choose(&mut workload.random).filter(|_| looks_back);
+                racer.queue.extend(old.copied().map(Operation::plain_read));
+                let delay_us = workload.random.random_range(0..=spread_us);
+                io.env.schedule(delay_us, SimEvent::Client { client });
+            }
+        }
+    }
+
+    fn end(&mut self, io: &mut Io<'_>) {
+        let now_us = io.env.now_us;
+        for racer in 0..self.racers.len() {
+            self.racers[racer].queue.clear();
+            if let Some((operation, call)) = self.racers[racer].sent.take() {
+                self.record(racer, &operation, call, now_us);
+            }
+        }
+        self.is_finished = true;
+    }
+
+    /// Takes the reply to the partitioner's command, if this is its connection.
+    fn receive(&mut self, _io: &mut Io<'_>, client: usize, _bytes: &[u8]) -> bool {
+        let partitioner = self.partitioner.as_mut().filter(|it| it.client == client);
+        partitioner.map(|it| it.sent_us = None).is_some()
+    }
+
+    /// Notes the plain writes in a record.
+    fn observe(&mut self, record: &Record, _now_us: u64) {
+        if record.key.bytes.starts_with(PREFIX.as_bytes()) && !record.key.bucket.is_internal() {
+            for entry in record.object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
+                self.plain.insert(entry.payload.clone());
+            }
+        }
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.acknowledged
+    }
+}
+
+/// Reads every key on the healed cluster, first plainly and then through the log, which would
+/// decide a slot that is still pending. Then judges each key's history.
+pub(crate) fn check_final_state(world: &mut World) {
+    let keys: Vec<RaceKey> = world.clients.races.calls.keys().copied().collect();
+    if !world.clients.races.pending.is_empty() {
+        world.truth.sample_health(&world.env, &world.hosts);
+        world.run_until(world.env.now_us + PENDING_US);
+        world.truth.sample_health(&world.env, &world.hosts);
+    }
+    for read in [Operation::plain_read, Operation::full_read] {
+        world.clients.races.last_reads = keys.iter().copied().map(read).collect();
+        if !finish_last_reads(world) {
+            return;
+        }
+    }
+    for (key, index, ended_us) in std::mem::take(&mut world.clients.races.pending) {
+        let call = world.clients.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
+        call.expect("it was recorded").ended_us =
+            world.truth.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
+    }
+    for key in keys {
+        world.env.books.check("K1");
+        let (races, error_us) = (&world.clients.races, world.truth.health.clock_error_us);
+        let Err(text) = checker::check(races.history(key), error_us) else { continue };
+        let lenient = checker::check_with_losers(races.history(key), races.losers(key), error_us);
+        if !world.env.books.excuses(EARLY_LOSER, lenient.is_ok()) {
+            world.truth.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
+        }
+    }
+}
+
+fn finish_last_reads(world: &mut World) -> bool {
+    finish_reads(world, |Clients { races, .. }, io| {
+        races.advance_all(io);
+        let sent = races.racers.iter().find_map(|racer| Some(&racer.sent.as_ref()?.0));
+        sent.or(races.last_reads.last()).map(|read| read.key.name())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::run::run_phases;
+    use crate::scenario::Scenario;
+    use crate::world::World;
+
+    /// With a primary the log orders everything, so this tests the model against the server.
+    #[test]
+    fn racers_agree_with_a_primary() {
+        let text = "name = \"races\"\nduration = \"10s\"\n\
+                    [cluster]\nmode = \"primary-secondary\"\n[random]\nracers = 4\n";
+        let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
+        run_phases(&mut world);
+        assert_eq!(world.truth.history.violations(), []);
+        assert!(world.clients.races.acknowledged > 150, "{}", world.clients.races.acknowledged);
+    }
+
+    #[test]
+    fn racers_run_undeclared_scripts_in_single_partition_databases() {
+        let text = "name = \"races\"\nduration = \"10s\"\n\
+                    [random]\nracers = 4\nsingle_partition = true\n";
+        let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
+        run_phases(&mut world);
+        assert_eq!(world.truth.history.violations(), []);
+        let calls = world.clients.races.calls.values().flatten();
+        assert!(calls.filter(|call| call.label.ends_with("Undeclared")).count() > 10);
+    }
+}

@@ -1,0 +1,268 @@
+//! A publisher and subscribers on different nodes.
+//!
+//! - U1: a subscriber gets only messages of its topic that were published, each at most once.
+//! - U2: a message reaches as many subscribers as PUBLISH reports, and in a healthy cluster all.
+//! - U3: the publisher also sets keys with a TTL, each once. A subscriber hears only `set`,
+//!   `expire` and `expired` for them, and in a healthy cluster with right clocks each once.
+//!
+//! TCP never duplicates a frame and the simulated network may, so "at most once" is checked only in
+//! runs without duplicates.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use rand::RngExt as _;
+
+use crate::clients::family::ClientFamily;
+use crate::clients::io::Io;
+use crate::clients::resp::replies::Reply;
+use crate::clients::resp::{Poll, words};
+use crate::machines::Family;
+use crate::machines::clock::UNIX_MS_START;
+
+const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
+const DELIVERED: &str = "U2 a message reaches its subscribers";
+const LEFT_UNCONFIRMED: &str = "a counted subscriber left before its confirmation";
+const NOTIFIED: &str = "U3 a keyspace event is heard once";
+/// The channels of the keys that the publisher sets end with the number of a message.
+const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
+/// The time after a SET by which all its events have arrived in a healthy cluster.
+const NOTIFIED_US: u64 = 3_000_000;
+/// The largest error of a clock that cannot delay `expired` beyond that.
+const CLOCK_ERROR_MS_MAX: u64 = 500;
+/// Time for all links to come up after a fault.
+const LINKING_US: u64 = 5_000_000;
+/// Publishes, and is then aborted for a command that scripts may not use, if `ARGV[2]` is 1.
+const SCRIPT: &str = "redis.call('incr', KEYS[1]) redis.call('publish', 'news', ARGV[1]) \
+                      if ARGV[2] == '1' then redis.call('flushall') end";
+
+#[derive(Debug, Default)]
+pub(crate) struct PubSub {
+    /// That of the publisher, and then those of the subscribers.
+    pub(crate) connections: Range<usize>,
+    /// When each connection's subscription was confirmed.
+    subscribed: BTreeMap<usize, u64>,
+    /// The connections that wait for their confirmation, behind which their messages are queued.
+    subscribing: BTreeSet<usize>,
+    /// The times at which such a connection was closed.
+    abandoned_us: Vec<u64>,
+    /// The messages that have reached fewer subscribers than counted, with time and count.
+    awaited: BTreeMap<u64, (u64, u64)>,
+    /// The messages that subscribers may get, each with the connections and sessions that did.
+    receivers: BTreeMap<u64, BTreeSet<(usize, u64)>>,
+    last_message: u64,
+    /// When the last message was sent, and whether by PUBLISH, until it is answered.
+    pending: Option<(u64, bool)>,
+    /// The keys that were set and are not checked yet, each with the time of its SET.
+    unchecked: BTreeMap<u64, u64>,
+    /// The last time at which a clock was wrong, or a SET had not succeeded within a second.
+    disturbed_us: u64,
+    /// The events of each key, by connection and session.
+    heard: BTreeMap<(u64, usize, u64), Vec<String>>,
+}
+
+impl PubSub {
+    pub(crate) fn new(connections: Range<usize>) -> Self {
+        Self { connections, ..Self::default() }
+    }
+
+    fn on_push(&mut self, io: &mut Io<'_>, client: usize, items: &[Reply]) {
+        let [Reply::Text(kind), .., last] = items else { return };
+        if kind.ends_with("subscribe") {
+            // The subscription to the events comes first.
+            if last.number() == Some(2) {
+                self.subscribing.remove(&client);
+                self.subscribed.insert(client, io.env.now_us);
+            }
+            return;
+        }
+        if let [_, _, Reply::Text(channel), Reply::Text(event)] = items
+            && let Some(key) = channel.strip_prefix(KEY_CHANNEL).and_then(|it| it.parse().ok())
+        {
+            let events = self.heard.entry((key, client, io.connections[client].serial));
+            return events.or_default().push(event.clone());
+        }
+        let network = &io.env.options.network;
+        let may_repeat = network.dup > 0 || network.stale > 0;
+        io.env.books.check("U1");
+        let receivers = last.number().and_then(|it| self.receivers.get_mut(&it));
+        let serial = io.connections[client].serial;
+        if !receivers.is_some_and(|it| it.insert((client, serial)) || may_repeat) {
+            io.truth.violate(ONLY_PUBLISHED, format!("client {client} got {items:?}"));
+        }
+    }
+
+    fn check_events(&mut self, io: &mut Io<'_>) {
+        let (now_us, true_ms) = (io.env.now_us, UNIX_MS_START + io.env.now_us / 1_000);
+        let error_ms = |place: usize| io.hosts[place].clock.unix_ms(now_us).abs_diff(true_ms);
+        if (0..io.hosts.len()).any(|place| error_ms(place) > CLOCK_ERROR_MS_MAX) {
+            self.disturbed_us = now_us;
+        }
+        while let Some(oldest) = self.unchecked.first_entry()
+            && oldest.get() + NOTIFIED_US <= io.env.now_us
+        {
+            let (key, sent_us) = oldest.remove_entry();
+            io.truth.sample_health(io.env, io.hosts);
+            let calm_since_us = sent_us.saturating_sub(LINKING_US);
+            let is_calm =
+                io.truth.health.is_calm_since(calm_since_us) && self.disturbed_us <= calm_since_us;
+            let network = &io.env.options.network;
+            let may_repeat = network.dup > 0 || network.stale > 0;
+            for (&client, &since_us) in &self.subscribed {
+                let heard = self.heard.get(&(key, client, io.connections[client].serial));
+                let mut heard = heard.cloned().unwrap_or_default();
+                heard.sort_unstable();
+                io.env.books.check("U3");
+                let is_whole = is_calm && since_us < sent_us && io.is_connected(client);
+                let is_possible = |it: &String| ["expire", "expired", "set"].contains(&it.as_str());
+                if !heard.iter().all(is_possible)
+                    || is_whole && !may_repeat && heard != ["expire", "expired", "set"]
+                {
+                    io.truth.violate(NOTIFIED, format!("client {client} got {heard:?} for {key}"));
+                }
+            }
+        }
+    }
+
+    /// Checks that messages reach as many subscribers as were counted.
+    fn check_counts(&mut self, io: &mut Io<'_>) {
+        self.awaited.retain(|message, &mut (sent_us, count)| {
+            let received = self.receivers.get(message).map_or(0, BTreeSet::len);
+            let abandoned = self.abandoned_us.iter().filter(|&&at| at >= sent_us).count();
+            let missing = count.saturating_sub((received + abandoned) as u64);
+            io.env.books.excuses(LEFT_UNCONFIRMED, missing == 0 && (received as u64) < count);
+            let may_arrive = missing <= self.subscribing.len() as u64;
+            if !may_arrive {
+                let text =
+                    format!("message {message} was counted {count} times and reached {received}");
+                io.truth.violate(DELIVERED, text);
+            }
+            missing > 0 && may_arrive
+        });
+    }
+
+    fn check_delivered(&mut self, io: &mut Io<'_>, sent_us: u64, count: u64) {
+        self.awaited.insert(self.last_message, (sent_us, count));
+        self.check_counts(io);
+        io.truth.sample_health(io.env, io.hosts);
+        let Self { subscribed, receivers, last_message, .. } = &*self;
+        let receivers = receivers.get(last_message);
+        let is_calm = io.truth.health.is_calm_since(sent_us.saturating_sub(LINKING_US));
+        io.env.books.check("U2");
+        let has_missed = |(&client, &since_us): (&usize, &u64)| {
+            let connection = (client, io.connections[client].serial);
+            since_us < sent_us
+                && io.is_connected(client)
+                && receivers.is_some_and(|it| !it.contains(&connection))
+        };
+        if is_calm && subscribed.iter().any(has_missed) {
+            let text = format!(
+                "message {last_message} was counted {count} times and reached {receivers:?}, of \
+                 the subscribers {subscribed:?}"
+            );
+            io.truth.violate(DELIVERED, text);
+        }
+    }
+}
+
+impl ClientFamily for PubSub {
+    fn connections(&self) -> Range<usize> {
+        self.connections.clone()
+    }
+
+    /// Checks what the subscribers have received, and then the publisher's reply.
+    fn advance(&mut self, io: &mut Io<'_>, _index: usize) {
+        let mut clients = self.connections.clone();
+        let Some(publisher) = clients.next() else { return };
+        for client in clients {
+            for reply in io.drain_resp(client) {
+                self.on_push(io, client, reply.items());
+            }
+        }
+        self.check_events(io);
+        self.check_counts(io);
+        let Some((sent_us, has_count)) = self.pending else { return };
+        let poll = io.poll_resp(publisher);
+        let has_failed = match &poll {
+            Poll::Waiting => sent_us + 1_000_000 < io.env.now_us,
+            Poll::Answered(replies) => matches!(replies.last(), Some(Reply::Error(_))),
+            Poll::Lost => true,
+        };
+        if has_failed && self.unchecked.contains_key(&self.last_message) {
+            self.disturbed_us = io.env.now_us;
+        }
+        let count = match poll {
+            Poll::Waiting => return,
+            Poll::Answered(replies) => replies.last().and_then(Reply::number),
+            Poll::Lost => None,
+        };
+        self.pending = None;
+        if let Some(count) = count.filter(|_| has_count) {
+            self.check_delivered(io, sent_us, count);
+        }
+    }
+
+    fn tick(&mut self, io: &mut Io<'_>) {
+        let mut clients = self.connections.clone();
+        let Some(publisher) = clients.next() else { return };
+        self.advance(io, 0);
+        let mut random = io.env.rng_now(Family::Wire, publisher, 3);
+        for client in clients {
+            if !io.is_connected(client) || random.random_range(0..50) == 0 {
+                self.subscribed.remove(&client);
+                self.abandoned_us.extend(self.subscribing.remove(&client).then_some(io.env.now_us));
+                io.hang_up(client);
+                let command = if random.random() { "SUBSCRIBE news" } else { "PSUBSCRIBE n*s" };
+                let via = random.random_range(0..io.hosts.len());
+                let events = words(&format!("PSUBSCRIBE {KEY_CHANNEL}*"));
+                if io.send_resp(client, via, &[events, words(command)]) {
+                    self.subscribing.insert(client);
+                }
+            }
+        }
+        if self.pending.is_none() && random.random() {
+            let (via, kind) = (random.random_range(0..io.hosts.len()), random.random_range(0..8));
+            self.last_message += 1;
+            let message = self.last_message;
+            let script = |aborts| {
+                let arguments = words(&format!("1 log:published {message} {aborts}"));
+                [vec![String::from("EVAL"), String::from(SCRIPT)], arguments].concat()
+            };
+            let (command, is_received) = match kind {
+                0 => (script(1), false),
+                1 => (script(0), true),
+                2 => (words(&format!("PUBLISH noise {message}")), false),
+                3 => (words(&format!("SET notified:{message} 1 PX 500")), false),
+                _ => (words(&format!("PUBLISH news {message}")), true),
+            };
+            if io.send_resp(publisher, via, &[words("SELECT 1"), command]) {
+                self.receivers.extend(is_received.then(|| (message, BTreeSet::new())));
+                self.unchecked.extend((kind == 3).then_some((message, io.env.now_us)));
+                self.pending = Some((io.env.now_us, kind >= 2 && kind != 3));
+            }
+        }
+    }
+
+    fn end(&mut self, io: &mut Io<'_>) {
+        self.advance(io, 0);
+        self.pending = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::run::run_phases;
+    use crate::scenario::Scenario;
+    use crate::world::World;
+
+    #[test]
+    fn subscribers_of_a_healthy_cluster_get_the_messages() {
+        let text = "name = \"news\"\nduration = \"8s\"\n[cluster]\nshards = 2\n\
+                    [random]\nsubscribers = 3\n";
+        let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
+        run_phases(&mut world);
+        assert_eq!(world.truth.history.violations(), []);
+        assert!(world.clients.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
+        assert!(world.clients.pubsub.heard.values().any(|it| it.len() == 3));
+    }
+}

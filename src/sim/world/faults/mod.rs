@@ -1,0 +1,140 @@
+//! Fault injection. [`Planner`] draws the faults of a run, and [`World::on_fault`] routes each to
+//! the part that it affects.
+
+mod client;
+mod disk;
+pub(crate) mod growth;
+mod network;
+pub(crate) mod operator;
+mod planned;
+mod planner;
+mod process;
+mod reload;
+mod ring;
+mod sickness;
+pub(crate) mod sites;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+use peerage_core::store::FileName;
+
+use super::World;
+use crate::machines::Family;
+use crate::machines::clock::WallClock;
+use crate::machines::host::ActiveDiskFaults;
+use crate::oracle::catch_up::CatchUp;
+use crate::scenario::faults::{Fault, LinkFault, NodeFault, RingStep};
+use crate::trace::payload;
+pub(crate) use operator::Operator;
+pub(crate) use planner::Planner;
+
+impl World {
+    /// Heals all recoverable faults and waits for paused nodes. A node with a corrupt disk is
+    /// restarted, so that it loses its in-memory state and must detect the corruption.
+    pub(crate) fn heal(&mut self) {
+        for place in self.truth.budget.damaged.clone() {
+            self.stop(place);
+        }
+        self.end_clone();
+        self.env.network.heal();
+        self.env.keep_cuts();
+        self.env.network.faults.loss = 0;
+        self.env.network.faults.corrupt = 0;
+        self.env.network.faults.straggler = 0;
+        self.env.network.faults.stale = 0;
+        self.env.network.faults.queue = 0;
+        // A fast clock may have expired a value since the oracle last read it.
+        self.truth.note_time(&self.hosts, self.env.now_us);
+        let mut settled_us = self.env.now_us;
+        for place in 0..self.hosts.len() {
+            let host = &self.hosts[place];
+            let disk_us = host.disk_faults.settled_us(self.env.now_us);
+            settled_us = settled_us.max(host.paused_until_us).max(disk_us);
+            self.hosts[place].clock = WallClock::default();
+            self.hosts[place].slow = (0, 1);
+            self.hosts[place].disk.heal();
+            self.end_impairment(place);
+            self.hosts[place].disk_faults = ActiveDiskFaults::default();
+            if self.truth.budget.damaged.contains(&place) {
+                // Remove the index files, which would let recovery skip the corrupt records.
+                self.hosts[place].disk.lose_files(|file| matches!(file, FileName::Sidecar(_)));
+            }
+            self.start(place);
+        }
+        // Events for paused nodes and slow disks were deferred until then. Let them run now, or
+        // they would reach a healthy node late.
+        self.run_until(settled_us);
+    }
+
+    /// Returns whether the fault has taken effect. One that is only armed is counted when it does.
+    pub(crate) fn on_fault(&mut self, fault: Fault) -> bool {
+        let text = format!("{fault:?}");
+        self.env.trace.note(self.env.now_us, None, "fault", text.as_bytes(), || text.clone());
+        self.env.trace.explain(|| payload::fault(&fault));
+        // A reload harms nothing, so the watches over earlier faults go on.
+        if let Fault::Node(place, NodeFault::Ring(step @ RingStep::Reload(..))) = fault {
+            return self.on_ring_step(place, step);
+        }
+        if !matches!(fault, Fault::Client(..) | Fault::Node(_, NodeFault::Bucket(_))) {
+            self.end_clone();
+        }
+        self.truth.sample_health(&self.env, &self.hosts);
+        self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts)
+            .filter(|_| !self.env.options.log.extras.is_rehearsal);
+        let mut is_injected = true;
+        match fault {
+            Fault::Start(place) => self.start(place),
+            Fault::Crash(place) => {
+                is_injected = self.hosts[place].process.is_some();
+                self.env.tally.crashes += 1;
+                self.stop(place);
+            }
+            Fault::PowerLoss(places, unsynced) => {
+                for place in places {
+                    self.env.tally.power_losses += 1;
+                    self.stop(place);
+                    let mut rng = self.env.rng_now(Family::Disk, place, 0);
+                    self.hosts[place].disk.lose_power(unsynced, &mut rng);
+                    let host = &self.hosts[place];
+                    self.truth.ledger.rescan(place, host.node, &host.disk);
+                }
+            }
+            Fault::Partition(groups) => {
+                self.env.tally.partitions += 1;
+                self.env.network.partition(&groups, self.hosts.len());
+            }
+            Fault::OneWay(from, to) => {
+                self.env.tally.partitions += 1;
+                self.env.network.cut_one_way(from, to);
+            }
+            Fault::Heal => self.env.network.heal(),
+            Fault::Pause(place, span_us) => {
+                self.env.tally.pauses += 1;
+                self.hosts[place].paused_until_us = self.env.now_us + span_us;
+            }
+            Fault::Clock(place, jump_ms) => {
+                self.env.tally.clock_jumps += 1;
+                self.truth.note_time(&self.hosts, self.env.now_us);
+                self.hosts[place].clock.skew_ms = jump_ms;
+                self.truth.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
+            }
+            Fault::Link(from, to, fault) => {
+                is_injected = fault != LinkFault::CutShort;
+                network::inject(fault, &mut self.env, from, to);
+            }
+            Fault::Node(place, fault) => is_injected = self.on_node_fault(place, fault),
+            Fault::Disk(place, fault) => is_injected = self.disks().inject(place, fault),
+            Fault::Client(client, fault) => {
+                is_injected = false;
+                if let Some(client) = self.clients.json.get_mut(client) {
+                    client.next_fault = Some(fault);
+                }
+            }
+        }
+        self.env.keep_cuts();
+        self.truth.sample_health(&self.env, &self.hosts);
+        self.layouts.sample(&self.hosts, &mut self.truth);
+        is_injected
+    }
+}

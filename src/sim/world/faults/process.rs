@@ -1,0 +1,342 @@
+//! Process faults, clock faults and operator actions.
+//!
+//! What a cloned node acknowledges at level `one` is lost with its disk, and if the original is
+//! also unreachable the two cannot be told apart. The simulator therefore makes a clone only while
+//! the network is whole and every node reaches the original. It ends the clone at the next fault,
+//! or as soon as the original stops or a node no longer reaches it. The oracle ignores the clone's
+//! disk, so any write that a clone acknowledges to a peer is a violation.
+
+use peerage_core::api::BucketChange;
+use peerage_core::cluster;
+use peerage_core::cluster::message::Extent;
+use peerage_core::limits::CHANGE_TIMEOUT_MS;
+use rand::RngExt as _;
+
+use super::Planner;
+use super::planner::Plan;
+use crate::machines::{Env, Host, Hosts, Process, SimDisk};
+use crate::oracle::GroundTruth;
+use crate::scenario::Place;
+use crate::scenario::faults::{DiskFault, Fault, NodeFault};
+use crate::world::World;
+
+impl World {
+    /// Returns whether the fault has taken effect.
+    pub(super) fn on_node_fault(&mut self, place: Place, fault: NodeFault) -> bool {
+        let now_us = self.env.now_us;
+        match fault {
+            NodeFault::Slow { factor, span_us } => {
+                self.env.tally.slow_nodes += 1;
+                let host = &mut self.hosts[place];
+                host.slow = (now_us + span_us, factor.max(1));
+            }
+            NodeFault::Drift(ppm) => {
+                self.env.tally.clock_jumps += 1;
+                self.hosts[place].clock.drift(now_us, ppm);
+                // Clocks are set right soon after the workload ends.
+                let span_s = self.env.options.duration_us / 1_000_000 + 1;
+                self.truth.health.add_clock_error(ppm.unsigned_abs().saturating_mul(span_s));
+            }
+            NodeFault::Freeze(span_us) => {
+                self.env.tally.clock_jumps += 1;
+                self.truth.note_time(&self.hosts, self.env.now_us);
+                self.hosts[place].clock.freeze(now_us, span_us);
+                self.truth.health.add_clock_error(span_us);
+            }
+            NodeFault::Reshard(shards) => {
+                self.stop(place);
+                let shards = u16::try_from(shards.clamp(1, 3)).expect("it is 1 to 3");
+                self.hosts[place].shards = shards;
+                self.start(place);
+            }
+            NodeFault::Bucket(number) => {
+                self.create_bucket(place, format!("b{number}"), None);
+                return self.hosts[place].process.is_some();
+            }
+            NodeFault::Wipe => {
+                return self.replace_disk(place, SimDisk::default(), Extent::default());
+            }
+            NodeFault::Backup => {
+                let process = self.hosts[place].process.as_ref();
+                let extent = process.map_or_else(Extent::default, Process::extent);
+                self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
+                self.truth.ledger.note_backup(place);
+            }
+            NodeFault::Restore => {
+                let backup = self.hosts[place].backup.clone();
+                if !backup.is_some_and(|(copy, extent)| self.replace_disk(place, copy, extent)) {
+                    return false;
+                }
+                self.truth.ledger.note_restore(place);
+            }
+            NodeFault::Clone(of) => {
+                self.clone_directory(place, of);
+                return self.hosts[place].original.is_some();
+            }
+            NodeFault::Ring(step) => return self.on_ring_step(place, step),
+        }
+        true
+    }
+
+    /// Asks a node to create a bucket, with a timeout of ten seconds.
+    pub(crate) fn create_bucket(&mut self, place: Place, name: String, linearizable: Option<bool>) {
+        let change = BucketChange { name, creates: true, linearizable, ..BucketChange::default() };
+        self.control(place, cluster::Input::Change { change, left_ms: CHANGE_TIMEOUT_MS });
+    }
+
+    /// Starts a node from a copy of another node's directory, and so with that node's identity. The
+    /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
+    fn clone_directory(&mut self, place: Place, of: Place) {
+        if !may_clone(&self.env, &self.hosts, place, of) {
+            self.truth.budget.spared += 1;
+            return;
+        }
+        self.stop(place);
+        self.close_links_to(place);
+        let copy = self.hosts[of].disk.clone();
+        let key = self.hosts[of].settings.public_key;
+        let host = &mut self.hosts[place];
+        let own_key = std::mem::replace(&mut host.settings.public_key, key);
+        let own_disk = std::mem::replace(&mut host.disk, copy);
+        host.original = Some((own_key, own_disk));
+        (host.node, host.first_pid) = (host.settings.node(), host.pid + 1);
+        self.start(place);
+    }
+
+    /// Closes all links to a host that is about to change identity. A peer that noticed the close
+    /// later would attribute it to the link to the new identity.
+    pub(super) fn close_links_to(&mut self, place: Place) {
+        for other in 0..self.hosts.len() {
+            self.unlink(other, place);
+        }
+    }
+
+    /// Ends a clone that some node could take for its original. Must be called after every event,
+    /// because processes also stop and links also break without a new fault.
+    pub(crate) fn end_undetectable_clone(&mut self) {
+        let Some(place) = self.hosts.clone_place() else { return };
+        let of = self.hosts.places.get(&self.hosts[place].node);
+        if !of.is_some_and(|&of| is_original_reached(&self.hosts, place, of)) {
+            self.end_clone();
+            self.truth.sample_health(&self.env, &self.hosts);
+        }
+    }
+
+    /// Gives a node that runs as a clone its own directory and identity back.
+    pub(super) fn end_clone(&mut self) {
+        let Some(place) = self.hosts.clone_place() else { return };
+        self.stop(place);
+        self.close_links_to(place);
+        let host = &mut self.hosts[place];
+        if let Some((key, disk)) = host.original.take() {
+            host.settings.public_key = key;
+            host.disk = disk;
+            (host.node, host.first_pid) = (host.settings.node(), host.pid + 1);
+        }
+        self.start(place);
+    }
+
+    /// Gives a node a disk with the extent `holds`, if the others could detect that. With sites,
+    /// those that it reaches in its own site are enough.
+    fn replace_disk(&mut self, place: Place, mut disk: SimDisk, holds: Extent) -> bool {
+        let (sites, network) = (&self.truth.sites, &self.env.network);
+        let is_near = |other| {
+            other != place
+                && !sites.is_empty()
+                && sites.of(other) == sites.of(place)
+                && network.cuts().all(|cut| cut != (other, place))
+        };
+        let has_near = (0..self.hosts.len()).any(is_near);
+        if !may_replace_disk(&self.truth, &self.hosts, place, holds, |it| is_near(it) || !has_near)
+        {
+            self.truth.budget.spared += 1;
+            return false;
+        }
+        self.stop(place);
+        self.env.tally.disks_replaced += 1;
+        self.truth.budget.damaged.insert(place);
+        // A write of level `one` may have had its only copy here.
+        let alone = self.truth.ledger.held_alone(place, self.hosts.len());
+        self.truth.history.note_lost(place, alone);
+        self.truth.history.forgot(place);
+        self.promises.forget(place);
+        self.truth.ring.oldest_epochs.insert(place, 0);
+        self.puts.hints.forget(place);
+        disk.faults = self.hosts[place].disk.faults.clone();
+        let host = &mut self.hosts[place];
+        host.disk = disk;
+        self.truth.ledger.replace(place, host.node, &host.disk);
+        self.puts.on_disk_replaced(&self.truth, place);
+        self.start(place);
+        true
+    }
+}
+
+/// Whether a node may start as a clone of another.
+pub(super) fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
+    place != of
+// Of two processes that start together, neither is the original.
+&& hosts[of].actor().is_some()
+        && env.network.cuts().next().is_none()
+        && is_original_reached(hosts, place, of)
+        // An empty directory without seeds is no clone: it rightly starts a cluster of its own.
+        && (hosts[of].layout().is_some() || !hosts[place].settings.seeds.is_empty())
+}
+
+/// Whether the original `of` runs, and all nodes other than its clone at `place` run and reach it.
+/// A node that does not reach it rightly takes the clone for the original at a new address. Two
+/// disks then count as one, and it is impossible to know which holds an acknowledged write.
+fn is_original_reached(hosts: &Hosts, place: Place, of: Place) -> bool {
+    let node = hosts[of].node;
+    let reaches = |host: &Host| {
+        let member = host.view().and_then(|view| view.members.get(&node));
+        member.is_some_and(|member| member.reachable)
+    };
+    let mut others = (0..).zip(hosts.iter()).filter(|(other, _)| ![place, of].contains(other));
+    hosts[of].process.is_some() && others.all(|(_, host)| reaches(host))
+}
+
+/// Whether a node's disk may be replaced by one with the extent `holds`. Every witness
+/// must durably know that the node held more, or the rollback would be undetectable.
+pub(super) fn may_replace_disk(
+    truth: &GroundTruth,
+    hosts: &Hosts,
+    place: Place,
+    holds: Extent,
+    is_witness: impl Fn(Place) -> bool,
+) -> bool {
+    let replicas = truth.fewest_copies(hosts, place, None);
+    let node = hosts[place].node;
+    let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place && is_witness(*other));
+    let knows =
+        |host: &Host| host.process.as_ref().is_some_and(|process| process.remembers(node) > holds);
+    truth.budget.may_damage(place, replicas)
+        && !hosts[place].settings.seeds.is_empty()
+        && others.into_iter().all(|(_, host)| knows(host))
+}
+
+impl Planner<'_> {
+    pub(super) fn draw_crash(&mut self) -> Plan {
+        let place = self.draw_place();
+        let back_us = self.rng.random_range(10_000..4_000_000);
+        if self.rng.random_range(0..3_u8) == 0 {
+            return self.draw_deaths();
+        }
+        let mut faults = vec![(0, Fault::Crash(place))];
+        let mut at_us = back_us;
+        // Sometimes the node crashes again during or soon after log replay, up to three times. Or
+        // it loses power, which also drops data that the previous process had not synced.
+        let again = self.rng.random_range(0..12_u64).saturating_sub(8);
+        for _ in 0..again {
+            faults.push((at_us, Fault::Start(place)));
+            let lives_us = [2_000, 50_000, 1_000_000][self.rng.random_range(0..3)];
+            at_us += self.rng.random_range(500..lives_us);
+            let has_power: bool = self.rng.random();
+            let dies = if has_power { Fault::Crash(place) } else { Fault::power_loss(place) };
+            faults.push((at_us, dies));
+            at_us += self.rng.random_range(10_000..700_000);
+        }
+        faults.push((at_us, Fault::Start(place)));
+        faults
+    }
+
+    pub(super) fn draw_slow_node(&mut self) -> Plan {
+        let place = self.draw_place();
+        let factor = [10, 100, 1_000][self.rng.random_range(0..3)];
+        let span_us = self.rng.random_range(500_000..8_000_000);
+        vec![(0, Fault::Node(place, NodeFault::Slow { factor, span_us }))]
+    }
+
+    pub(super) fn draw_clock(&mut self) -> Plan {
+        let place = self.draw_place();
+        let most = self.options.clock_jump_ms;
+        let fault = match self.rng.random_range(0..4_u8) {
+            0 => Fault::Node(place, NodeFault::Drift(self.rng.random_range(-50_000..=50_000))),
+            1 => Fault::Node(place, NodeFault::Freeze(self.rng.random_range(10_000..10_000_000))),
+            _ => Fault::Clock(place, self.rng.random_range(-most..=most)),
+        };
+        vec![(0, fault)]
+    }
+
+    /// An operator mistake: a wiped disk, a clone, a restore from an older backup, or a deleted
+    /// file.
+    pub(super) fn draw_operator(&mut self) -> Plan {
+        let place = self.draw_bad_disk();
+        let later_us = self.rng.random_range(2_000_000..8_000_000);
+        match self.rng.random_range(0..8_u8) {
+            0 => vec![(0, Fault::Node(place, NodeFault::Wipe))],
+            1 => self.draw_lost_vote(place),
+            2 => {
+                let other = (place + self.rng.random_range(1..self.options.nodes.max(2)))
+                    % self.options.nodes;
+                vec![(0, Fault::Node(other, NodeFault::Clone(place)))]
+            }
+            3..=5 => {
+                let backup = (0, Fault::Node(place, NodeFault::Backup));
+                let restore = (later_us, Fault::Node(place, NodeFault::Restore));
+                if self.rng.random() {
+                    return vec![backup, restore];
+                }
+                // Restart it isolated, so that it learns about the rollback only later.
+                let others = (0..self.options.nodes).filter(|&other| other != place).collect();
+                let alone = Fault::Partition(vec![vec![place], others]);
+                let heals_us = later_us + self.rng.random_range(1_000_000..6_000_000);
+                vec![backup, (later_us, alone), restore, (heals_us, Fault::Heal)]
+            }
+            // Few segments hold nothing that the budget spares, so it is tried several times.
+            _ => (0..3)
+                .map(|round| round * 3_000_000)
+                .flat_map(|at_us| {
+                    [
+                        (at_us, Fault::Crash(place)),
+                        (at_us + 1_000, Fault::Disk(place, DiskFault::LoseFile)),
+                        (at_us + 2_000, Fault::Start(place)),
+                    ]
+                })
+                .collect(),
+        }
+    }
+
+    /// A majority decides on a bucket. One of its nodes is then wiped while it reaches only nodes
+    /// that missed the decision; with its vote they could decide a conflicting layout.
+    fn draw_lost_vote(&mut self, place: Place) -> Plan {
+        let (mut knows, mut others): (Vec<_>, Vec<_>) = (0..self.options.nodes)
+            .filter(|&other| other != place)
+            .partition(|_| self.rng.random::<bool>());
+        let with = |group: &[Place]| group.iter().copied().chain([place]).collect();
+        let first = Fault::Partition(vec![with(&knows), others.clone()]);
+        let then = Fault::Partition(vec![knows.clone(), with(&others)]);
+        let (Some(first_asked), Some(then_asked)) = (knows.pop(), others.pop()) else {
+            return vec![(0, Fault::Node(place, NodeFault::Wipe))];
+        };
+        let number = self.rng.random_range(0..20);
+        let chosen_us = self.rng.random_range(50_000..1_000_000);
+        vec![
+            (0, first),
+            (1, Fault::Node(first_asked, NodeFault::Bucket(number))),
+            (chosen_us, then),
+            (chosen_us + 1, Fault::Node(place, NodeFault::Wipe)),
+            (chosen_us + 100_000, Fault::Node(then_asked, NodeFault::Bucket(number + 1))),
+            (chosen_us + 5_000_000, Fault::Heal),
+        ]
+    }
+
+    /// Creates a bucket, sometimes with a concurrent request at a second node, possibly for the
+    /// same name.
+    pub(super) fn draw_bucket(&mut self) -> Plan {
+        let number = self.rng.random_range(0..20);
+        let mut asked = vec![(0, Fault::Node(self.draw_place(), NodeFault::Bucket(number)))];
+        if self.rng.random() {
+            let later_us = self.rng.random_range(0..5_000);
+            let place = self.draw_place();
+            asked.push((later_us, Fault::Node(place, NodeFault::Bucket(number / 2))));
+        }
+        asked
+    }
+
+    pub(super) fn draw_settings(&mut self) -> Plan {
+        let place = self.draw_place();
+        let shards = self.rng.random_range(1..=3);
+        vec![(0, Fault::Node(place, NodeFault::Reshard(shards)))]
+    }
+}
