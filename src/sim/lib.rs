@@ -24,6 +24,25 @@
 //! n2 and so on in output.
 //!
 //! This crate has no stable interface. Programs use the released items in `peerage::sim`.
+//!
+//! # Layers
+//!
+//! Each module uses only those below it, which `tests/tidy/sim_layers.rs` enforces.
+//!
+//! ```text
+//! application, rehearsal/, shrink, strength     the ways to use runs
+//! report/      timelines, diagrams and summaries of an outcome
+//! run/         the phases of one run, and its outcome
+//! workloads/   the clients of each feature, with their models and oracles
+//! checks/      the oracles that drive the cluster after the workload
+//! world/       the event loop; it draws and injects the faults
+//! clients/     connections, the newline-JSON client, and the trait of workloads
+//! oracle/      what really happened, and the oracles that only watch
+//! machines/    hosts, processes, disks, the network and virtual time
+//! trace/       the record of a run: events, requests and counters
+//! scenario/    the input of a run, as plain data and as a file
+//! text         durations and line numbers in messages
+//! ```
 
 #![allow(missing_docs, reason = "some items are public only for the command line")]
 

@@ -10,6 +10,7 @@ mod links;
 mod rules;
 mod scan;
 mod shard_layers;
+mod sim_layers;
 #[path = "../harness/rust/size.rs"]
 mod size;
 mod source;

@@ -1,7 +1,10 @@
 //! The layers of the data plane, as ARCHITECTURE.md draws them.
 
+use crate::cycles::module_path;
 use crate::scan::{has_word, is_ident, paths_after};
 use crate::source::{File, tree};
+
+const FOLDER: &str = "src/core/shard";
 
 /// The top-level modules of `shard/`. Each may use only those before it.
 const LAYERS: [&str; 8] =
@@ -9,9 +12,7 @@ const LAYERS: [&str; 8] =
 
 /// The path of a file's module within `shard/`; `None` for the root, tests and other files.
 fn module_of(file: &File) -> Option<Vec<&str>> {
-    let path = file.path.strip_prefix("src/core/shard/")?.strip_suffix(".rs")?;
-    let module: Vec<&str> = path.split('/').filter(|&part| part != "mod").collect();
-    (!module.is_empty() && !file.shipped.is_empty()).then_some(module)
+    module_path(file, FOLDER).filter(|module| !module.is_empty())
 }
 
 /// What a file names in a higher layer, or through the exports of `shard/mod.rs`.
@@ -32,10 +33,11 @@ fn upward_imports(file: &File) -> Vec<String> {
 
 /// The types of other layers to which a file adds methods. A lower layer could call those without
 /// any import.
-fn foreign_methods(file: &File, all: &[File]) -> Vec<String> {
-    let Some(module) = module_of(file) else { return Vec::new() };
+pub(crate) fn foreign_methods(file: &File, all: &[File], folder: &str) -> Vec<String> {
+    let layer_of = |file| module_path(file, folder)?.first().copied();
+    let Some(layer) = layer_of(file) else { return Vec::new() };
     let is_defined_in_layer = |name: &str| {
-        all.iter().filter(|it| module_of(it).is_some_and(|it| it[0] == module[0])).any(|it| {
+        all.iter().filter(|&it| layer_of(it) == Some(layer)).any(|it| {
             ["struct", "enum"].iter().any(|kind| has_word(&it.shipped, &format!("{kind} {name}")))
         })
     };
@@ -54,7 +56,7 @@ fn the_layers_of_the_data_plane_depend_one_way() {
     for layer in LAYERS {
         assert!(files.iter().filter_map(module_of).any(|it| it[0] == layer), "{layer} is empty");
     }
-    let check = |file| [upward_imports(file), foreign_methods(file, &files)].concat();
+    let check = |file| [upward_imports(file), foreign_methods(file, &files, FOLDER)].concat();
     let complaints: Vec<String> = files.iter().flat_map(check).collect();
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
 }
@@ -75,5 +77,5 @@ fn each_way_to_depend_on_a_higher_layer_is_found() {
         File::new("src/core/shard/view/mod.rs", "struct View;\nimpl View {}"),
         File::new("src/core/shard/features/mod.rs", "impl<'a> View<'a> {}"),
     ];
-    assert_eq!(files.each_ref().map(|file| foreign_methods(file, &files).len()), [0, 1]);
+    assert_eq!(files.each_ref().map(|file| foreign_methods(file, &files, FOLDER).len()), [0, 1]);
 }

@@ -1,10 +1,9 @@
-//! All simulated clients. [`Clients`] routes each event to the workload that owns the connection.
+//! The simulated clients: their connections, and the newline-JSON client that sends the scripted
+//! and random requests of a scenario.
 //!
-//! Connections are numbered in this order: scripted clients, random clients, the searcher, racers,
-//! their partitioner, probers, the publisher and its subscribers, uploads, backups, mergers,
-//! cachers, chain writers, converters, flooders, trackers, the health checks, consumers,
-//! transactions, pipelines, and the checker clients. Those of `spanning` come just before the
-//! health checks.
+//! [`Clients`] routes each event to the owner of its connection. It knows the clients of
+//! `workloads/` only as a [`ClientFamily`]. Connections are numbered in this order: scripted
+//! clients, random clients, the searcher, the families, and the checker clients.
 
 pub(crate) mod application;
 mod contexts;
@@ -21,33 +20,14 @@ pub(crate) mod search;
 mod sessions;
 mod workload;
 
+use std::any::Any;
 use std::ops::Range;
 
 use peerage_core::hash::Key;
-use peerage_core::shard::Record;
 
-use crate::machines::{Env, SimEvent};
+use crate::machines::SimEvent;
+use crate::scenario::options::Options;
 use crate::scenario::{Action, Operation, Place, Step};
-use crate::workloads::availability::Probers;
-use crate::workloads::cache::Cachers;
-use crate::workloads::chains::ChainWriters;
-use crate::workloads::consumers::Consumers;
-use crate::workloads::convergent::Mergers;
-use crate::workloads::conversions::Converters;
-use crate::workloads::health_checks::HealthChecks;
-use crate::workloads::overload::{self, Flooders};
-use crate::workloads::pipelines::{self, PipelineClient};
-use crate::workloads::races::Races;
-use crate::workloads::rehearsed::RedisClients;
-use crate::workloads::ring_failures::RingProbers;
-use crate::workloads::spanning::SpanningClients;
-use crate::workloads::spanning::cuts::{self, Cuts};
-use crate::workloads::spanning::weak_writes::{self, WeakWriters};
-use crate::workloads::subscribers::PubSub;
-use crate::workloads::trackers::Trackers;
-use crate::workloads::transactions::Transactions;
-use crate::workloads::transactions::backups::{self, Backups};
-use crate::workloads::transactions::uploads::{self, Uploads};
 use application::{Next, Question};
 use family::ClientFamily;
 use io::Io;
@@ -59,7 +39,7 @@ use workload::Workload;
 
 /// Number of checker clients, which send only the requests of the final checks.
 const CHECKERS: usize = 4;
-/// Period of the timer of racers, probers, subscribers, uploads, mergers, cachers and consumers.
+/// Period of the timer that most families share.
 const TICK_US: u64 = 100_000;
 
 #[derive(Debug)]
@@ -68,134 +48,55 @@ pub(crate) struct Clients {
     pub(crate) json: Vec<Client>,
     /// The random clients' keys by index, so that their tokens are computed only once.
     pub(crate) keys: Vec<Key>,
-
-    /// The connections of the clients that share a timer: those from racers to consumers.
+    /// The connections of the families that share a timer.
     timed: Range<usize>,
-    pub(crate) races: Races,
-    pub(crate) probers: Probers,
-    ring_probers: RingProbers,
-    pub(crate) pubsub: PubSub,
-    pub(crate) uploads: Uploads,
-    pub(crate) backups: Backups,
-    pub(crate) mergers: Mergers,
-    pub(crate) cachers: Cachers,
-    pub(crate) chain_writers: ChainWriters,
-    pub(crate) converters: Converters,
-    pub(crate) flooders: Flooders,
-    pub(crate) spanning: SpanningClients,
-    pub(crate) weak_writers: WeakWriters,
-    pub(crate) cuts: Cuts,
-    health_checks: HealthChecks,
-    pub(crate) trackers: Trackers,
-    pub(crate) consumers: Consumers,
-    pub(crate) transactions: Transactions,
-    pub(crate) pipelines: Vec<PipelineClient>,
-    /// Those of a rehearsal, whose connections come after all others.
-    pub(crate) redis: RedisClients,
+    /// Every family, even one without clients, in the order in which they see an event.
+    families: Vec<Box<dyn ClientFamily>>,
 }
 
 impl Clients {
-    pub(crate) fn new(env: &Env, scripted: usize) -> Self {
-        let (options, extras) = (&env.options, env.options.log.extras);
-        let after = |before: &Range<usize>, count: usize| before.end..before.end + count;
-        let random = scripted..scripted + options.clients + usize::from(options.search);
-        let racers = after(&random, extras.racers.into());
-        let partitioner = after(&racers, (extras.racers > 0 && extras.single_partition).into());
-        let probers = after(&partitioner, extras.probers.into());
-        let ring_probers = after(&probers, extras.ring_probers.into());
-        let pubsub = after(&ring_probers, (extras.subscribers + extras.subscribers.min(1)).into());
-        let uploads =
-            after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
-        let backups =
-            after(&uploads, usize::from(options.log.transactions > 0) * backups::CONNECTIONS);
-        let mergers = after(&backups, if env.has_primary() { 0 } else { extras.mergers.into() });
-        let cachers = after(&mergers, extras.cachers.into());
-        let chained =
-            after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
-        let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
-        let flooders = after(&converters, extras.flooders.into());
-        let trackers = after(&flooders, (extras.trackers + extras.trackers.min(1)).into());
-        let spanning = after(&trackers, extras.spanning.into());
-        let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
-        let has_cuts = extras.spanning > 0 && !env.has_primary();
-        let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
-        let health_checks = after(&cuts, extras.health_checks.into());
-        let consumers = after(&health_checks, extras.consumers.into());
-        let transactions = after(&consumers, options.log.transactions.into());
-        let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
+    /// `random` are the connections of the random clients and the searcher.
+    pub(crate) fn new(
+        options: &Options,
+        random: Range<usize>,
+        timed: Range<usize>,
+        families: Vec<Box<dyn ClientFamily>>,
+    ) -> Self {
+        let first_checker =
+            families.iter().map(|family| family.connections().end).fold(timed.end, usize::max);
         let client = |index| {
-            let mut client =
-                Client::new(index, random.contains(&index), options.sessions && index < piped.end);
+            let has_session = options.sessions && index < first_checker;
+            let mut client = Client::new(index, random.contains(&index), has_session);
             client.searcher =
                 (options.search && index + 1 == random.end).then_some(Searcher { client: index });
             client
         };
-        let pipeline = |(index, first)| PipelineClient::new(index, first, &env.rng);
         Self {
-            json: (0..piped.end + CHECKERS).map(client).collect(),
+            json: (0..first_checker + CHECKERS).map(client).collect(),
             keys: (0..options.keys).map(workload::key).collect(),
-
-            timed: racers.start..consumers.end,
-            races: Races::new(racers, partitioner.last(), &env.rng),
-            probers: Probers::new(probers),
-            ring_probers: RingProbers::new(ring_probers),
-            pubsub: PubSub::new(pubsub),
-            uploads: Uploads::new(uploads),
-            backups: Backups::new(backups),
-            mergers: Mergers::new(mergers, &env.rng),
-            cachers: Cachers::new(cachers, &env.rng),
-            chain_writers: ChainWriters::new(chained, &env.rng),
-            converters: Converters::new(converters, &env.rng),
-            flooders: Flooders::new(flooders),
-            spanning: SpanningClients::new(spanning, &env.rng),
-            weak_writers: WeakWriters::new(weak),
-            cuts: Cuts::new(cuts),
-            health_checks: HealthChecks::new(health_checks),
-            trackers: Trackers::new(trackers),
-            consumers: Consumers::new(consumers, &env.rng),
-            transactions: Transactions::new(transactions, &env.rng),
-            pipelines: piped.step_by(pipelines::CONNECTIONS).enumerate().map(pipeline).collect(),
-            redis: RedisClients::default(),
+            timed,
+            families,
         }
     }
 
     /// The families that have clients in this run.
-    fn families(&mut self) -> impl Iterator<Item = &mut dyn ClientFamily> {
-        let all: [&mut dyn ClientFamily; 18] = [
-            &mut self.races,
-            &mut self.probers,
-            &mut self.ring_probers,
-            &mut self.pubsub,
-            &mut self.uploads,
-            &mut self.backups,
-            &mut self.mergers,
-            &mut self.cachers,
-            &mut self.chain_writers,
-            &mut self.converters,
-            &mut self.flooders,
-            &mut self.trackers,
-            &mut self.spanning,
-            &mut self.weak_writers,
-            &mut self.cuts,
-            &mut self.health_checks,
-            &mut self.consumers,
-            &mut self.transactions,
-        ];
-        let pipelines = self.pipelines.iter_mut().map(|it| it as &mut dyn ClientFamily);
-        let redis: &mut dyn ClientFamily = &mut self.redis;
-        all.into_iter()
-            .chain(pipelines)
-            .chain([redis])
-            .filter(|family| !family.connections().is_empty())
+    pub(crate) fn families(&mut self) -> impl Iterator<Item = &mut Box<dyn ClientFamily>> {
+        self.families.iter_mut().filter(|family| !family.connections().is_empty())
     }
 
-    /// Shows the families the records that a node puts.
-    pub(crate) fn observe(&mut self, records: &[Box<Record>], now_us: u64) {
-        for family in self.families() {
-            for record in records {
-                family.observe(record, now_us);
-            }
-        }
+    pub(crate) fn families_of<F: ClientFamily>(&self) -> impl Iterator<Item = &F> {
+        self.families.iter().filter_map(|family| <dyn Any>::downcast_ref(family.as_ref()))
+    }
+
+    /// The only family of this type.
+    pub(crate) fn family<F: ClientFamily>(&self) -> &F {
+        self.families_of().next().expect("every run has every family")
+    }
+
+    pub(crate) fn family_mut<F: ClientFamily>(&mut self) -> &mut F {
+        let found =
+            self.families.iter_mut().find_map(|family| <dyn Any>::downcast_mut(family.as_mut()));
+        found.expect("every run has every family")
     }
 
     /// The writes of the families that were acknowledged.
@@ -214,8 +115,7 @@ impl Clients {
 
     /// Starts all clients that generate random operations.
     pub(crate) fn start(&mut self, io: &mut Io<'_>) {
-        self.pipelines.iter().for_each(|client| client.schedule_poll(io.env));
-        self.transactions.start(io.env);
+        self.families().for_each(|family| family.start(io.env));
         if !self.timed.is_empty() {
             io.env.schedule(0, SimEvent::Tick);
         }
@@ -239,7 +139,8 @@ impl Clients {
     /// Lets the client of this connection go on.
     pub(crate) fn on_wake(&mut self, io: &mut Io<'_>, client: usize) {
         if let Some(family) = self.families().find(|it| it.connections().contains(&client)) {
-            return family.advance(io, client - family.connections().start);
+            let index = client - family.connections().start;
+            return family.advance(io, index);
         }
         if self.json[client].draws && self.json[client].is_idle() {
             self.draw(io, client);
@@ -281,7 +182,7 @@ impl Clients {
 
     /// Takes the bytes that a node writes to a connection, unless a `json` client awaits them.
     pub(crate) fn receive_resp(&mut self, io: &mut Io<'_>, client: usize, bytes: &[u8]) -> bool {
-        overload::oracle::check_replies(io, client, bytes);
+        self.families().for_each(|family| family.overhear(io, client, bytes));
         self.families().any(|family| family.receive(io, client, bytes))
             || io.receive_resp(client, bytes)
     }

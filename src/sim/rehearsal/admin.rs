@@ -16,6 +16,7 @@ use crate::scenario::faults::{Fault, NodeFault, RingStep};
 use crate::scenario::file::ParseError;
 use crate::scenario::rehearsal::Cluster;
 use crate::trace::journal::FinalValue;
+use crate::workloads::rehearsed::RedisClients;
 use crate::world::World;
 
 /// The most keys whose final values are read, besides those that the scenario has expectations of.
@@ -31,16 +32,17 @@ fn ask(world: &mut World, commands: &[Value]) -> Vec<Value> {
     let text: String = commands.iter().flat_map(|it| [it.to_string(), "\n".into()]).collect();
     let mut replies = Vec::new();
     for _ in 0..ATTEMPTS {
-        world.with_clients(|clients, io| {
-            io.hang_up(clients.redis.first);
-            if io.connect(clients.redis.first, Some(0)) {
-                io.send(clients.redis.first, text.clone().into());
+        world.with_family(|redis: &mut RedisClients, io| {
+            io.hang_up(redis.first);
+            if io.connect(redis.first, Some(0)) {
+                io.send(redis.first, text.clone().into());
             }
         });
         world.wait(|it| {
-            it.clients.redis.operator_inbox.split(|&it| it == b'\n').count() > commands.len()
+            it.clients.family::<RedisClients>().operator_inbox.split(|&it| it == b'\n').count()
+                > commands.len()
         });
-        let inbox = std::mem::take(&mut world.clients.redis.operator_inbox);
+        let inbox = std::mem::take(&mut world.clients.family_mut::<RedisClients>().operator_inbox);
         replies = serde_json::Deserializer::from_slice(&inbox)
             .into_iter()
             .map_while(Result::ok)
@@ -96,7 +98,8 @@ pub(super) fn set_up(world: &mut World, cluster: &Cluster) -> Result<(), ParseEr
         world.wait(|it| it.hosts.iter().filter_map(Host::layout).all(|it| it.epoch >= epoch));
     }
     let single = buckets(world).into_iter().filter(|(_, it)| it["single_partition"] == true);
-    world.clients.redis.single_partition = single.map(|(id, _)| id).collect();
+    world.clients.family_mut::<RedisClients>().single_partition =
+        single.map(|(id, _)| id).collect();
     Ok(())
 }
 

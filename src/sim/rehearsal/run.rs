@@ -52,7 +52,7 @@ pub(super) fn run_phases(world: &mut World, rehearsal: &Rehearsal) -> Result<(),
 fn prepare(world: &mut World, Rehearsal { cluster, workload, .. }: &Rehearsal) {
     world.truth.ordered.has_user_keys = true;
     world.env.options.log.extras.is_rehearsal = true;
-    world.clients.redis = RedisClients::new(workload, world.connections.len());
+    *world.clients.family_mut() = RedisClients::new(workload, world.connections.len());
     world.connections.resize_with(CONNECTIONS_MAX, Connection::default);
     world.env.trace.journal.notes.clone_from(&workload.notes);
     world.env.trace.journal.notes.extend(usage::warning(workload));
@@ -73,12 +73,12 @@ fn create_keys(world: &mut World, workload: &Arc<Workload>, via: &[Place]) {
     let mut filling = filling::workload(&workload.keys, via);
     filling::add_libraries(&mut filling, &workload.libraries, via);
     let filling = Arc::new(filling);
-    world.clients.redis.begin_workload(&filling);
-    world.env.schedule(0, SimEvent::Client { client: world.clients.redis.first });
-    world.wait_long(BACKLOG_US_MAX, |world| world.clients.redis.left == 0);
-    world.with_clients(|clients, io| clients.redis.close(io));
+    world.clients.family_mut::<RedisClients>().begin_workload(&filling);
+    start_clients(world);
+    world.wait_long(BACKLOG_US_MAX, |world| world.clients.family::<RedisClients>().left == 0);
+    world.with_family(|redis: &mut RedisClients, io| redis.close(io));
     world.run_until(world.env.now_us + WARM_UP_US);
-    world.clients.redis.begin_workload(workload);
+    world.clients.family_mut::<RedisClients>().begin_workload(workload);
     let journal = &mut world.env.trace.journal;
     journal.notes.extend_from_slice(&filling.notes);
     journal.unsupported.clear();
@@ -91,9 +91,14 @@ fn create_keys(world: &mut World, workload: &Arc<Workload>, via: &[Place]) {
     }
 }
 
+fn start_clients(world: &mut World) {
+    let client = world.clients.family::<RedisClients>().first;
+    world.env.schedule(0, SimEvent::Client { client });
+}
+
 fn work(world: &mut World) {
     run::schedule_work(world);
-    world.env.schedule(0, SimEvent::Client { client: world.clients.redis.first });
+    start_clients(world);
     let born_us = world.env.bootstrapped_us;
     if let Some(mut audit) = world.env.trace.journal.audit.take() {
         world.run_until(born_us + audit.at_us);
@@ -108,9 +113,9 @@ fn work(world: &mut World) {
 
 /// Lets the clients finish, and notes what they could not do on time.
 fn drain(world: &mut World) {
-    world.wait_long(BACKLOG_US_MAX, |world| world.clients.redis.left == 0);
-    let RedisClients { left, abandoned, backlog_us, .. } = world.clients.redis;
-    world.with_clients(|clients, io| clients.redis.close(io));
+    world.wait_long(BACKLOG_US_MAX, |world| world.clients.family::<RedisClients>().left == 0);
+    let RedisClients { left, abandoned, backlog_us, .. } = *world.clients.family();
+    world.with_family(|redis: &mut RedisClients, io| redis.close(io));
     let notes = &mut world.env.trace.journal.notes;
     if backlog_us >= 1_000_000 {
         notes

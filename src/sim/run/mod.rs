@@ -33,7 +33,8 @@ use crate::trace::Trace;
 use crate::trace::tally::Tally;
 use crate::workloads::buckets::create_buckets;
 use crate::workloads::{
-    cache, chains, consumers, convergent, conversions, disaster, races, spanning, transactions,
+    self, cache, chains, consumers, convergent, conversions, disaster, races, spanning,
+    transactions,
 };
 use crate::world::faults::Planner;
 use crate::world::{POLL_US, SETTLING_US, World};
@@ -72,6 +73,13 @@ pub struct Outcome {
     pub born_us: u64,
     /// Virtual time at the end, in microseconds.
     pub ended_us: u64,
+}
+
+impl World {
+    /// A new simulation, in which every founding node starts within the first 100 ms.
+    pub fn new(scenario: Scenario, keep_trace: bool) -> Self {
+        Self::assemble(scenario, keep_trace, workloads::clients)
+    }
 }
 
 /// Runs a scenario from cluster bootstrap to the final checks.

@@ -233,6 +233,7 @@ fn is_majority_healthy(io: &Io<'_>, replicas: &[NodeId]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::Probers;
     use crate::run::run_phases;
     use crate::scenario::Scenario;
     use crate::world::World;
@@ -247,7 +248,7 @@ mod tests {
             let mut world = World::new(Scenario::from_toml(&text).unwrap(), false);
             run_phases(&mut world);
             assert_eq!(world.truth.history.violations(), []);
-            assert_eq!(world.clients.probers.served_beside_sickness > 0, is_served);
+            assert_eq!(world.clients.family::<Probers>().served_beside_sickness > 0, is_served);
         }
     }
 }

@@ -189,7 +189,7 @@ impl Consumer {
 
 /// Lets every consumer catch up with the healed cluster, and compares its copy with the store.
 pub(crate) fn check_at_rest(world: &mut World) {
-    for index in 0..world.clients.consumers.each.len() {
+    for index in 0..world.clients.family::<Consumers>().each.len() {
         world.env.books.check("CF1 CF2");
         let end_us = world.env.now_us + CATCH_UP_US;
         while let Err(text) = compare(world, index, end_us) {
@@ -203,11 +203,11 @@ pub(crate) fn check_at_rest(world: &mut World) {
 
 fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     loop {
-        let consumer = &mut world.clients.consumers.each[index];
+        let consumer = &mut world.clients.family_mut::<Consumers>().each[index];
         consumer.bucket = consumer.bucket.or(Some("default"));
         let request = consumer.request(1_000, 0);
         let reply = call(world, index, &request)?;
-        world.with_clients(|clients, io| clients.consumers.each[index].apply(io, &reply));
+        world.with_family(|consumers: &mut Consumers, io| consumers.each[index].apply(io, &reply));
         if reply["caught_up"] == true {
             break;
         } else if world.env.now_us >= end_us {
@@ -215,7 +215,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
         }
     }
     let stored = scan(world, index)?;
-    let copy = &world.clients.consumers.each[index].copy;
+    let copy = &world.clients.family::<Consumers>().each[index].copy;
     // A clock that was ahead has reported values as expired that are now visible again.
     let highest_ms = world.truth.history.highest_unix_ms;
     let had_expired = |state: &Value| {
@@ -242,7 +242,7 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
 
 /// The keys of a consumer's bucket, from all replicas.
 fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, String> {
-    let bucket = world.clients.consumers.each[index].bucket;
+    let bucket = world.clients.family::<Consumers>().each[index].bucket;
     let mut request = json!({"cmd": "SCAN", "bucket": bucket, "values": true, "siblings": true,
         "level": "all", "encoding": "base64"});
     let mut stored = BTreeMap::new();
@@ -254,7 +254,7 @@ fn scan(world: &mut World, index: usize) -> Result<BTreeMap<String, Value>, Stri
     }
     // While its leader is away, the feed gives only the size of a paged collection. A consumer then
     // reads the members itself, so they must not have changed since.
-    let Consumers { each, written, .. } = &world.clients.consumers;
+    let Consumers { each, written, .. } = world.clients.family();
     let Consumer { copy, told_us, .. } = &each[index];
     for (key, (_, written_us)) in written {
         let name = json!(BASE64.encode(&key.bytes)).to_string();
@@ -282,17 +282,17 @@ fn is_head_of(event: &Value, whole: &Value) -> bool {
 
 /// Sends a request through any node, and returns its reply if it succeeds.
 fn call(world: &mut World, index: usize, request: &Value) -> Result<Value, String> {
-    let client = world.clients.consumers.connections.start + index;
+    let client = world.clients.family::<Consumers>().connections.start + index;
     let sent_us = world.env.now_us;
-    world.with_clients(|clients, io| {
-        let via = clients.consumers.random.random_range(0..io.hosts.len());
+    world.with_family(|consumers: &mut Consumers, io| {
+        let via = consumers.random.random_range(0..io.hosts.len());
         if io.connect(client, Some(via)) {
-            clients.consumers.each[index].send(io, client, request);
+            consumers.each[index].send(io, client, request);
         }
     });
     loop {
         world.run_until(world.env.now_us + POLL_US);
-        if let Some(reply) = world.clients.consumers.each[index].reply.take() {
+        if let Some(reply) = world.clients.family_mut::<Consumers>().each[index].reply.take() {
             return if reply["ok"] == true { Ok(reply) } else { Err(reply.to_string()) };
         }
         if !world.with_clients(|_, io| io.keeps_waiting(client, sent_us)) {

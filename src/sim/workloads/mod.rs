@@ -1,6 +1,9 @@
 //! The workloads. Each has the clients of one feature, with their model and their oracle.
+//!
+//! A workload implements [`ClientFamily`] and is listed in [`clients`]. `run/mod.rs` calls its
+//! setup and its final checks.
 
-pub(crate) mod availability;
+mod availability;
 pub(crate) mod buckets;
 pub(crate) mod cache;
 pub(crate) mod chains;
@@ -9,13 +12,96 @@ pub(crate) mod convergent;
 pub(crate) mod conversions;
 pub(crate) mod disaster;
 mod final_reads;
-pub(crate) mod health_checks;
-pub(crate) mod overload;
+mod health_checks;
+mod overload;
 pub(crate) mod pipelines;
 pub(crate) mod races;
 pub(crate) mod rehearsed;
-pub(crate) mod ring_failures;
+mod ring_failures;
 pub(crate) mod spanning;
-pub(crate) mod subscribers;
-pub(crate) mod trackers;
+mod subscribers;
+mod trackers;
 pub(crate) mod transactions;
+
+use std::ops::Range;
+
+use crate::clients::Clients;
+use crate::clients::family::ClientFamily;
+use crate::machines::Env;
+use availability::Probers;
+use cache::Cachers;
+use chains::ChainWriters;
+use consumers::Consumers;
+use convergent::Mergers;
+use conversions::Converters;
+use health_checks::HealthChecks;
+use overload::Flooders;
+use pipelines::PipelineClient;
+use races::Races;
+use rehearsed::RedisClients;
+use ring_failures::RingProbers;
+use spanning::SpanningClients;
+use spanning::cuts::{self, Cuts};
+use spanning::weak_writes::{self, WeakWriters};
+use subscribers::PubSub;
+use trackers::Trackers;
+use transactions::Transactions;
+use transactions::backups::{self, Backups};
+use transactions::uploads::{self, Uploads};
+
+/// The clients of a run with so many scripted ones. The history of a seed depends on the order of
+/// the connections and on that of the families.
+pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
+    let (options, extras) = (&env.options, env.options.log.extras);
+    let after = |before: &Range<usize>, count: usize| before.end..before.end + count;
+    let random = scripted..scripted + options.clients + usize::from(options.search);
+    let racers = after(&random, extras.racers.into());
+    let partitioner = after(&racers, (extras.racers > 0 && extras.single_partition).into());
+    let probers = after(&partitioner, extras.probers.into());
+    let ring_probers = after(&probers, extras.ring_probers.into());
+    let pubsub = after(&ring_probers, (extras.subscribers + extras.subscribers.min(1)).into());
+    let uploads = after(&pubsub, usize::from(options.log.transactions > 0) * uploads::CONNECTIONS);
+    let backups = after(&uploads, usize::from(options.log.transactions > 0) * backups::CONNECTIONS);
+    let mergers = after(&backups, if env.has_primary() { 0 } else { extras.mergers.into() });
+    let cachers = after(&mergers, extras.cachers.into());
+    let chained = after(&cachers, if env.has_primary() { 0 } else { extras.chain_writers.into() });
+    let converters = after(&chained, (extras.converters + extras.converters.min(1)).into());
+    let flooders = after(&converters, extras.flooders.into());
+    let trackers = after(&flooders, (extras.trackers + extras.trackers.min(1)).into());
+    let spanning = after(&trackers, extras.spanning.into());
+    let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
+    let has_cuts = extras.spanning > 0 && !env.has_primary();
+    let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
+    let health_checks = after(&cuts, extras.health_checks.into());
+    let consumers = after(&health_checks, extras.consumers.into());
+    let transactions = after(&consumers, options.log.transactions.into());
+    let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
+    let timed = racers.start..consumers.end;
+
+    let mut families: Vec<Box<dyn ClientFamily>> = vec![
+        Box::new(Races::new(racers, partitioner.last(), &env.rng)),
+        Box::new(Probers::new(probers)),
+        Box::new(RingProbers::new(ring_probers)),
+        Box::new(PubSub::new(pubsub)),
+        Box::new(Uploads::new(uploads)),
+        Box::new(Backups::new(backups)),
+        Box::new(Mergers::new(mergers, &env.rng)),
+        Box::new(Cachers::new(cachers, &env.rng)),
+        Box::new(ChainWriters::new(chained, &env.rng)),
+        Box::new(Converters::new(converters, &env.rng)),
+        Box::new(Flooders::new(flooders)),
+        Box::new(Trackers::new(trackers)),
+        Box::new(SpanningClients::new(spanning, &env.rng)),
+        Box::new(WeakWriters::new(weak)),
+        Box::new(Cuts::new(cuts)),
+        Box::new(HealthChecks::new(health_checks)),
+        Box::new(Consumers::new(consumers, &env.rng)),
+    ];
+    for (index, first) in piped.step_by(pipelines::CONNECTIONS).enumerate() {
+        families.push(Box::new(PipelineClient::new(index, first, &env.rng)));
+    }
+    families.push(Box::new(Transactions::new(transactions, &env.rng)));
+    // A rehearsal gives this family connections later, after those of the checker clients.
+    families.push(Box::<RedisClients>::default());
+    Clients::new(options, random, timed, families)
+}

@@ -251,6 +251,7 @@ impl ClientFamily for PubSub {
 
 #[cfg(test)]
 mod tests {
+    use super::PubSub;
     use crate::run::run_phases;
     use crate::scenario::Scenario;
     use crate::world::World;
@@ -262,7 +263,8 @@ mod tests {
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
         run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
-        assert!(world.clients.pubsub.receivers.values().filter(|it| it.len() == 3).count() > 10);
-        assert!(world.clients.pubsub.heard.values().any(|it| it.len() == 3));
+        let PubSub { receivers, heard, .. } = world.clients.family();
+        assert!(receivers.values().filter(|it| it.len() == 3).count() > 10);
+        assert!(heard.values().any(|it| it.len() == 3));
     }
 }

@@ -64,16 +64,6 @@ impl Trackers {
         let each = connections.clone().skip(1).map(|_| Tracker::default()).collect();
         Self { connections, each, ticks: 0, is_writing: false, stored: BTreeMap::new() }
     }
-
-    pub(crate) fn on_put(&mut self, records: &[Box<Record>]) {
-        for record in records {
-            let number = record.key.bytes.strip_prefix(PREFIX.as_bytes());
-            if let Some(key) = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
-                let text = record.object.winner().map(|it| it.payload.escape_ascii().to_string());
-                self.stored.insert(key, text.map_or(Reply::Null, Reply::Text));
-            }
-        }
-    }
 }
 
 impl Tracker {
@@ -166,5 +156,15 @@ impl ClientFamily for Trackers {
         };
         let via = random.random_range(0..io.hosts.len());
         self.is_writing = io.send_resp(writer, via, &[words("SELECT 1"), words(&line)]);
+    }
+
+    fn on_put(&mut self, _place: Place, records: &[Box<Record>], _now_us: u64) {
+        for record in records {
+            let number = record.key.bytes.strip_prefix(PREFIX.as_bytes());
+            if let Some(key) = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
+                let text = record.object.winner().map(|it| it.payload.escape_ascii().to_string());
+                self.stored.insert(key, text.map_or(Reply::Null, Reply::Text));
+            }
+        }
     }
 }

@@ -16,6 +16,7 @@ use rand::RngExt as _;
 
 use crate::clients::Clients;
 use crate::clients::application::Driver;
+use crate::clients::family::ClientFamily;
 use crate::clients::io::{Connection, Io};
 use crate::machines::process::{Effect, Shards};
 use crate::machines::{Env, Family, Hosts, Process, SimEvent};
@@ -69,15 +70,19 @@ pub struct World {
 }
 
 impl World {
-    /// A new simulation, in which every founding node starts within the first 100 ms.
-    pub fn new(mut scenario: Scenario, keep_trace: bool) -> Self {
+    /// A world with the clients that `make_clients` returns for the number of scripted ones.
+    pub(crate) fn assemble(
+        mut scenario: Scenario,
+        keep_trace: bool,
+        make_clients: fn(&Env, usize) -> Clients,
+    ) -> Self {
         scenario.options.fit_to_mode();
         let mut env = Env::new(&scenario.options, keep_trace);
         env.options.list_local_clients(scenario.clients.len());
         for (delay_us, fault) in Planner::new(&scenario, &env.rng).first_starts() {
             env.schedule(delay_us, SimEvent::Fault(fault));
         }
-        let clients = Clients::new(&env, scenario.clients.len());
+        let clients = make_clients(&env, scenario.clients.len());
         Self {
             hosts: Hosts::new(&env.options),
             links: Links::new(env.options.nodes),
@@ -257,6 +262,14 @@ impl World {
         act(clients, &mut Io { env, hosts, connections, truth, driver })
     }
 
+    /// The same for one family of clients.
+    pub(crate) fn with_family<F: ClientFamily, T>(
+        &mut self,
+        act: impl FnOnce(&mut F, &mut Io<'_>) -> T,
+    ) -> T {
+        self.with_clients(|clients, io| act(clients.family_mut(), io))
+    }
+
     pub(crate) fn disks(&mut self) -> Disks<'_> {
         Disks { env: &mut self.env, hosts: &mut self.hosts, truth: &mut self.truth }
     }
@@ -322,11 +335,15 @@ impl World {
                 if self.with_clients(|clients, io| clients.receive_resp(io, client, &bytes)) => {}
             Effect::Answer(client, bytes) => self.answer(place, client, bytes),
             Effect::Dial(addrs) => self.links.set_dials(&mut self.env, (place, pid), addrs),
-            Effect::Contact(it) => self.clients.weak_writers.on_contact(place, it, self.env.now_us),
+            Effect::Contact(contact) => {
+                for family in self.clients.families() {
+                    family.on_contact(place, contact, self.env.now_us);
+                }
+            }
             Effect::Put(shard, seq, batch) => {
-                self.clients.observe(&batch.records, self.env.now_us);
-                self.clients.trackers.on_put(&batch.records);
-                self.clients.weak_writers.on_put(place, &batch.records, self.env.now_us);
+                for family in self.clients.families() {
+                    family.on_put(place, &batch.records, self.env.now_us);
+                }
                 let put = (place, pid, shard, seq);
                 self.puts.on_put(&mut self.env, &self.hosts, &mut self.truth, put, &batch);
             }

@@ -15,7 +15,6 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
@@ -152,15 +151,15 @@ fn name(key: usize) -> String {
 
 /// Creates the bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
-    let Some(client) = world.clients.cachers.connections.clone().next() else { return };
+    let Some(client) = world.clients.family::<Cachers>().connections.clone().next() else { return };
     create_bucket_with(world, client, (BUCKET, r#""evict":true"#));
 }
 
 /// Reads every key from the healed cluster, and judges its history.
 pub(crate) fn check_final_state(world: &mut World) {
-    let cachers = &mut world.clients.cachers;
+    let cachers = world.clients.family_mut::<Cachers>();
     cachers.last_reads = (0..cachers.histories.len()).collect();
-    let is_read = finish_reads(world, |Clients { cachers, .. }, io| {
+    let is_read = finish_reads(world, |cachers: &mut Cachers, io| {
         let key = *cachers.last_reads.last()?;
         match cachers.sent[0] {
             None => cachers.send(io, 0, key, false),
@@ -169,7 +168,9 @@ pub(crate) fn check_final_state(world: &mut World) {
         Some(name(key))
     });
     let books = &mut world.env.books;
-    for (key, history) in world.clients.cachers.histories.iter().enumerate().filter(|_| is_read) {
+    for (key, history) in
+        world.clients.family::<Cachers>().histories.iter().enumerate().filter(|_| is_read)
+    {
         books.check("Y1");
         let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));
         let has_wrong_clocks = world.truth.health.clock_error_us > 0;

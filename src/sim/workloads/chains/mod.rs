@@ -17,7 +17,6 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
@@ -191,22 +190,22 @@ impl ClientFamily for ChainWriters {
 
 /// Creates the bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
-    let Some(client) = world.clients.chain_writers.connections().next() else { return };
+    let Some(client) = world.clients.family::<ChainWriters>().connections().next() else { return };
     let policy = format!(r#""allow_mult":{}"#, world.env.options.begins_with_level(5));
     create_bucket_with(world, client, (BUCKET, &policy));
 }
 
 /// Reads the key from the healed cluster, and judges its history.
 pub(crate) fn check_final_state(world: &mut World) {
-    world.clients.chain_writers.each.fill(Writer::default());
-    finish_reads(world, |Clients { chain_writers, .. }, io| {
+    world.clients.family_mut::<ChainWriters>().each.fill(Writer::default());
+    finish_reads(world, |chain_writers: &mut ChainWriters, io| {
         match chain_writers.each.first().filter(|it| it.context.is_none())?.sent {
             None => chain_writers.read(io, 0, "all"),
             Some(_) => chain_writers.advance(io, 0),
         }
         Some(KEY.to_owned())
     });
-    let ChainWriters { each, history, .. } = &world.clients.chain_writers;
+    let ChainWriters { each, history, .. } = world.clients.family();
     let Some(last) = each.first().and_then(|it| it.context.as_ref()) else { return };
     world.env.books.check("D6");
     let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use peerage_core::api::{chunk_owner, is_split};
 use peerage_core::hash::Key;
 
+use super::Mergers;
 use crate::scenario::Place;
 use crate::trace::account::LOST_WRITE;
 use crate::world::World;
@@ -19,7 +20,7 @@ const SWEEPING_US: u64 = 60_000_000;
 const POLL_US: u64 = 2_000_000;
 
 pub(super) fn await_sweeps(world: &mut World) {
-    if world.clients.mergers.connections.is_empty() {
+    if world.clients.family::<Mergers>().connections.is_empty() {
         return;
     }
     world.env.books.check("X4");

@@ -22,7 +22,6 @@ use rand::seq::IndexedRandom as _;
 
 use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::{Poll, Words, words};
@@ -195,15 +194,15 @@ impl ClientFamily for Mergers {
 
 /// Creates the bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
-    let Some(client) = world.clients.mergers.connections.clone().next() else { return };
+    let Some(client) = world.clients.family::<Mergers>().connections.clone().next() else { return };
     create_bucket_with(world, client, (BUCKET, r#""convergent":true"#));
 }
 
 /// Reads every key from all replicas of the healed cluster, and judges its history.
 pub(crate) fn check_final_state(world: &mut World) {
-    let mergers = &mut world.clients.mergers;
+    let mergers = world.clients.family_mut::<Mergers>();
     mergers.last_reads = mergers.histories.keys().copied().collect();
-    let is_read = finish_reads(world, |Clients { mergers, .. }, io| {
+    let is_read = finish_reads(world, |mergers: &mut Mergers, io| {
         let subject = *mergers.last_reads.last()?;
         match mergers.sent[0] {
             None => mergers.begin(io, 0, (subject, Scope::Final), Action::Read),
@@ -211,12 +210,12 @@ pub(crate) fn check_final_state(world: &mut World) {
         }
         Some(subject.key())
     });
-    for history in world.clients.mergers.histories.values_mut() {
+    for history in world.clients.family_mut::<Mergers>().histories.values_mut() {
         let applies =
             history.excuse_old_shares(|at_us| world.truth.history.has_level_since(4, at_us));
         world.env.books.excuses("below feature level 4 the reset of a counter is inexact", applies);
     }
-    let Mergers { histories, .. } = &world.clients.mergers;
+    let Mergers { histories, .. } = world.clients.family();
     for (subject, history) in histories.iter().filter(|_| is_read) {
         world.env.books.check("X1 X2");
         let key = Key::plain(subject.key());
@@ -231,6 +230,6 @@ pub(crate) fn check_final_state(world: &mut World) {
 
 /// Whether a fault has destroyed the last copy of an event of a key or its chunks.
 fn has_lost_events(world: &World, key: &Key) -> bool {
-    let mut events = world.clients.mergers.events.get(&key.bytes).into_iter().flatten();
+    let mut events = world.clients.family::<Mergers>().events.get(&key.bytes).into_iter().flatten();
     events.any(|&event| world.truth.history.is_lost(event))
 }

@@ -18,7 +18,6 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::final_reads::finish_reads;
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::{Poll, words};
@@ -227,10 +226,10 @@ pub(crate) fn await_end(world: &mut World) {
 
 /// Reads every key from all replicas, and looks for others on the disks.
 pub(crate) fn check_final_state(world: &mut World) {
-    if world.clients.converters.connections.is_empty() {
+    if world.clients.family::<Converters>().connections.is_empty() {
         return;
     }
-    let is_read = finish_reads(world, |Clients { converters, .. }, io| {
+    let is_read = finish_reads(world, |converters: &mut Converters, io| {
         converters.advance(io, 0);
         let subject = Subject(converters.histories.iter().position(|it| !it.is_read)?);
         if converters.sent[0].is_none() {
@@ -239,7 +238,7 @@ pub(crate) fn check_final_state(world: &mut World) {
         }
         Some(subject.key())
     });
-    for (number, history) in world.clients.converters.histories.iter().enumerate() {
+    for (number, history) in world.clients.family::<Converters>().histories.iter().enumerate() {
         let Some(text) = history.wrong_read.clone() else { continue };
         let is_lost = history.events.iter().any(|&event| world.truth.history.is_lost(event));
         if !world.env.books.excuses(LOST_WRITE, is_lost) {

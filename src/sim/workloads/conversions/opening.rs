@@ -4,8 +4,7 @@
 use rand::RngExt as _;
 
 use super::model::Subject;
-use super::{Action, BUCKET, FIRST_KEYS, is_over};
-use crate::clients::Clients;
+use super::{Action, BUCKET, Converters, FIRST_KEYS, is_over};
 use crate::clients::family::ClientFamily;
 use crate::machines::SimEvent;
 use crate::scenario::Place;
@@ -22,20 +21,24 @@ const LONG_OUTAGE_US: u64 = 5_500_000;
 
 /// Creates, fills and converts the bucket, if the scenario has such clients.
 pub(crate) fn open(world: &mut World) {
-    let Some(client) = world.clients.converters.connections.clone().next() else { return };
+    let Some(client) = world.clients.family::<Converters>().connections.clone().next() else {
+        return;
+    };
     create_bucket_with(world, client, (BUCKET, r#""level":"quorum""#));
     let founders: Vec<Place> = (0..world.env.options.founders()).collect();
     for round in 0..FIRST_KEYS {
-        world.with_clients(|Clients { converters, .. }, io| {
+        world.with_family(|converters: &mut Converters, io| {
             for index in 0..converters.sent.len() {
                 io.hang_up(client + index);
                 let write = (Subject(converters.histories.len()), Action::Write);
                 converters.send(io, index, (round + index) % founders.len(), write);
             }
         });
-        world.wait_long(PATIENCE_US, |it| it.clients.converters.sent.iter().all(Option::is_none));
+        world.wait_long(PATIENCE_US, |it| {
+            it.clients.family::<Converters>().sent.iter().all(Option::is_none)
+        });
     }
-    world.with_clients(|Clients { converters, .. }, io| {
+    world.with_family(|converters: &mut Converters, io| {
         converters.end(io);
         converters.connections().for_each(|client| io.hang_up(client));
         converters.operate(io, 0);
@@ -50,9 +53,10 @@ pub(crate) fn open(world: &mut World) {
 /// Waits for some further copies or deletes, and then crashes one node or all.
 fn crash_amid_keys(world: &mut World, founders: &[Place]) {
     let events = |world: &World| {
-        world.clients.converters.histories.iter().map(|it| it.events.len()).sum::<usize>()
+        let Converters { histories, .. } = world.clients.family();
+        histories.iter().map(|it| it.events.len()).sum::<usize>()
     };
-    let (before, converters) = (events(world), &mut world.clients.converters);
+    let (before, converters) = (events(world), world.clients.family_mut::<Converters>());
     let target = before + converters.random.random_range(0..=converters.histories.len());
     let victim = converters.random.random_range(0..=founders.len());
     let least_us = if converters.random.random_ratio(2, 3) { LONG_OUTAGE_US } else { 10_000 };

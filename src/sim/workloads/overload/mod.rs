@@ -7,7 +7,7 @@
 //! Their keys are named so that the causal oracle leaves them alone. Their commands are not in
 //! the tally, where they would outweigh those of all other clients.
 
-pub(crate) mod oracle;
+mod oracle;
 #[cfg(test)]
 mod tests;
 
@@ -164,5 +164,9 @@ impl ClientFamily for Flooders {
             self.completed += u64::from(!matches!(reply, Reply::Error(_)));
         }
         true
+    }
+
+    fn overhear(&self, io: &mut Io<'_>, client: usize, bytes: &[u8]) {
+        oracle::check_replies(io, client, bytes);
     }
 }

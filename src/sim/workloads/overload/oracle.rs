@@ -21,7 +21,7 @@ const RECOVERY_US: u64 = 5_000_000;
 
 /// Checks the replies that a node writes to any client.
 pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
-    if io.env.options.log.extras.flooders == 0 || !io.env.is_working() {
+    if !io.env.is_working() {
         return;
     }
     let started_us = io.env.now_us.saturating_sub(u64::from(WRITE_TIMEOUT_MS) * 1_000);

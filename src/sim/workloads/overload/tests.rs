@@ -1,6 +1,6 @@
 //! The cost of work, the oracle, and the bound on messages per command, in virtual time.
 
-use super::{Kind, oracle};
+use super::{Flooders, Kind, oracle};
 use crate::run;
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -32,20 +32,25 @@ fn offer(world: &mut World, kind: Kind, span_us: u64) -> (u64, u64) {
         offer(world, Kind::Set, 1);
     }
     let (began_us, messages) = (world.env.now_us, world.env.tally.messages);
-    world.clients.flooders.completed = 0;
+    world.clients.family_mut::<Flooders>().completed = 0;
     let mut sent = 0;
-    while sent < COMMANDS || world.clients.flooders.each.iter().any(|it| it.awaited > 0) {
+    while sent < COMMANDS || world.clients.family::<Flooders>().each.iter().any(|it| it.awaited > 0)
+    {
         let due = (world.env.now_us - began_us) * COMMANDS as u64 / span_us;
         let due = usize::try_from(due).unwrap().min(COMMANDS);
         for index in 0..FLOODERS {
-            world.with_clients(|all, io| all.flooders.send(io, (index, 0), kind, sent..due));
+            world.with_family(|all: &mut Flooders, io| all.send(io, (index, 0), kind, sent..due));
         }
         sent = due;
         world.run_until(world.env.now_us + STEP_US);
         assert!(world.env.is_working(), "{kind:?} does not end");
     }
     assert_eq!(world.truth.history.violations(), [], "{kind:?}");
-    assert_eq!(world.clients.flooders.completed, (FLOODERS * COMMANDS) as u64, "{kind:?}");
+    assert_eq!(
+        world.clients.family::<Flooders>().completed,
+        (FLOODERS * COMMANDS) as u64,
+        "{kind:?}"
+    );
     (world.env.now_us - began_us, world.env.tally.messages - messages)
 }
 

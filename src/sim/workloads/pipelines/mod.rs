@@ -93,7 +93,7 @@ impl PipelineClient {
     }
 
     /// Schedules the next poll.
-    pub(crate) fn schedule_poll(&self, env: &mut Env) {
+    fn schedule_poll(&self, env: &mut Env) {
         env.schedule(POLL_US, SimEvent::Client { client: self.first });
     }
 
@@ -281,6 +281,10 @@ impl ClientFamily for PipelineClient {
         let sent = self.sent.as_mut().filter(|sent| sent.connection == connection);
         sent.map(|sent| sent.replies.extend(replies::parse(bytes))).is_some()
     }
+
+    fn start(&self, env: &mut Env) {
+        self.schedule_poll(env);
+    }
 }
 
 /// Whether the documentation allows a reply about these keys to differ from the model.
@@ -294,6 +298,7 @@ fn is_excused(io: &mut Io<'_>, keys: &[&String]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::PipelineClient;
     use crate::run::run_phases;
     use crate::scenario::Scenario;
     use crate::scenario::options::Options;
@@ -307,7 +312,7 @@ mod tests {
             let mut world = World::new(Scenario::of("pipelines", options), false);
             run_phases(&mut world);
             assert_eq!(world.truth.history.violations(), []);
-            for client in &world.clients.pipelines {
+            for client in world.clients.families_of::<PipelineClient>() {
                 assert!(client.checked > 100, "{nodes} nodes: {}", client.checked);
                 assert_eq!(client.generation, 1, "it gave up its keys only at the end");
             }

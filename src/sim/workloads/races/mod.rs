@@ -27,7 +27,6 @@ use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use super::final_reads::finish_reads;
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::Poll;
@@ -356,26 +355,28 @@ impl ClientFamily for Races {
 /// Reads every key on the healed cluster, first plainly and then through the log, which would
 /// decide a slot that is still pending. Then judges each key's history.
 pub(crate) fn check_final_state(world: &mut World) {
-    let keys: Vec<RaceKey> = world.clients.races.calls.keys().copied().collect();
-    if !world.clients.races.pending.is_empty() {
+    let keys: Vec<RaceKey> = world.clients.family::<Races>().calls.keys().copied().collect();
+    if !world.clients.family::<Races>().pending.is_empty() {
         world.truth.sample_health(&world.env, &world.hosts);
         world.run_until(world.env.now_us + PENDING_US);
         world.truth.sample_health(&world.env, &world.hosts);
     }
     for read in [Operation::plain_read, Operation::full_read] {
-        world.clients.races.last_reads = keys.iter().copied().map(read).collect();
+        world.clients.family_mut::<Races>().last_reads = keys.iter().copied().map(read).collect();
         if !finish_last_reads(world) {
             return;
         }
     }
-    for (key, index, ended_us) in std::mem::take(&mut world.clients.races.pending) {
-        let call = world.clients.races.calls.get_mut(&key).map(|calls| &mut calls[index]);
+    for (key, index, ended_us) in std::mem::take(&mut world.clients.family_mut::<Races>().pending) {
+        let call =
+            world.clients.family_mut::<Races>().calls.get_mut(&key).map(|calls| &mut calls[index]);
         call.expect("it was recorded").ended_us =
             world.truth.health.after_calm(ended_us, PENDING_US).unwrap_or(u64::MAX);
     }
     for key in keys {
         world.env.books.check("K1");
-        let (races, error_us) = (&world.clients.races, world.truth.health.clock_error_us);
+        let (races, error_us) =
+            (world.clients.family::<Races>(), world.truth.health.clock_error_us);
         let Err(text) = checker::check(races.history(key), error_us) else { continue };
         let lenient = checker::check_with_losers(races.history(key), races.losers(key), error_us);
         if !world.env.books.excuses(EARLY_LOSER, lenient.is_ok()) {
@@ -385,7 +386,7 @@ pub(crate) fn check_final_state(world: &mut World) {
 }
 
 fn finish_last_reads(world: &mut World) -> bool {
-    finish_reads(world, |Clients { races, .. }, io| {
+    finish_reads(world, |races: &mut Races, io| {
         races.advance_all(io);
         let sent = races.racers.iter().find_map(|racer| Some(&racer.sent.as_ref()?.0));
         sent.or(races.last_reads.last()).map(|read| read.key.name())
@@ -394,6 +395,7 @@ fn finish_last_reads(world: &mut World) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::Races;
     use crate::run::run_phases;
     use crate::scenario::Scenario;
     use crate::world::World;
@@ -406,7 +408,8 @@ mod tests {
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
         run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
-        assert!(world.clients.races.acknowledged > 150, "{}", world.clients.races.acknowledged);
+        let Races { acknowledged, .. } = *world.clients.family();
+        assert!(acknowledged > 150, "{acknowledged}");
     }
 
     #[test]
@@ -416,7 +419,7 @@ mod tests {
         let mut world = World::new(Scenario::from_toml(text).unwrap(), false);
         run_phases(&mut world);
         assert_eq!(world.truth.history.violations(), []);
-        let calls = world.clients.races.calls.values().flatten();
+        let calls = world.clients.family::<Races>().calls.values().flatten();
         assert!(calls.filter(|call| call.label.ends_with("Undeclared")).count() > 10);
     }
 }

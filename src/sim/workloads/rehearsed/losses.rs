@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::{Ledger, Record};
 
+use super::RedisClients;
 use crate::oracle::ledger::Event;
 use crate::scenario::Place;
 use crate::scenario::redis::reply::Verdict;
@@ -48,7 +49,8 @@ pub(crate) fn count(world: &World, gone: &[Place]) -> usize {
     for write in exchanges.filter(|it| it.writes && it.verdict == Verdict::Ok) {
         let mut is_lost = false;
         for key in write.keys.iter().collect::<BTreeSet<_>>() {
-            let (writes, partition) = (&world.clients.redis.writes, world.truth.partition(key));
+            let (writes, partition) =
+                (&world.clients.family::<RedisClients>().writes, world.truth.partition(key));
             let time_us = (born_us + write.sent_us, born_us + write.ended_us());
             let mut events = during(writes.by_key.get(key), time_us);
             if events.is_empty()

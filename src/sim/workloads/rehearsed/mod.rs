@@ -122,12 +122,6 @@ impl RedisClients {
         *self = Self { single_partition, writes, ..Self::new(workload, first) };
     }
 
-    /// Whether a node has a request in flight, which it finishes before it stops gracefully.
-    pub(crate) fn awaits(&self, place: Place) -> bool {
-        let mut pending = self.open.values().filter_map(|it| it.pending.as_ref());
-        pending.any(|it| it.exchange.place == place && !it.exchange.blocks)
-    }
-
     /// Sends nothing more.
     pub(crate) fn close(&mut self, io: &mut Io<'_>) {
         for number in std::mem::take(&mut self.open).into_keys() {
@@ -406,6 +400,11 @@ impl ClientFamily for RedisClients {
 
     fn acknowledged(&self) -> usize {
         self.acknowledged
+    }
+
+    fn awaits(&self, place: Place) -> bool {
+        let mut pending = self.open.values().filter_map(|it| it.pending.as_ref());
+        pending.any(|it| it.exchange.place == place && !it.exchange.blocks)
     }
 }
 

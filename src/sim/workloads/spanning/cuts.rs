@@ -11,7 +11,6 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 
 use super::{last_reply, may_begin};
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
@@ -230,10 +229,10 @@ impl ClientFamily for Cuts {
 
 /// Waits for a new copy from the healed cluster.
 pub(super) fn check_final_state(world: &mut World) {
-    if world.clients.cuts.connections.is_empty() {
+    if world.clients.family::<Cuts>().connections.is_empty() {
         return;
     }
-    finish_reads(world, |Clients { cuts, .. }, io| {
+    finish_reads(world, |cuts: &mut Cuts, io| {
         if cuts.backup.steps.is_empty() && cuts.complete == 0 {
             cuts.begin(io.env.now_us);
         }

@@ -26,9 +26,9 @@ use super::buckets::create_bucket_with;
 use super::final_reads::finish_reads;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
+use crate::clients::pace;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
-use crate::clients::{Clients, pace};
 use crate::machines::{Env, Family, SimEvent, SimRng};
 use crate::scenario::Place;
 use crate::world::World;
@@ -304,7 +304,7 @@ fn is_calm_since(io: &mut Io<'_>, at_us: u64) -> bool {
 
 /// Creates the linearizable bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
-    let client = world.clients.spanning.connections().next();
+    let client = world.clients.family::<SpanningClients>().connections().next();
     if let Some(client) = client.filter(|_| !world.env.has_primary()) {
         create_bucket_with(world, client, (LINEARIZABLE_BUCKET, r#""linearizable":true"#));
     }
@@ -312,9 +312,9 @@ pub(crate) fn create_bucket(world: &mut World) {
 
 /// Reads the keys of every round on the healed cluster, and judges its history.
 pub(crate) fn check_final_state(world: &mut World) {
-    let spanning = &mut world.clients.spanning;
+    let spanning = world.clients.family_mut::<SpanningClients>();
     spanning.last_reads = spanning.calls.keys().copied().map(Operation::last_read).collect();
-    finish_reads(world, |Clients { spanning, .. }, io| {
+    finish_reads(world, |spanning: &mut SpanningClients, io| {
         for client in spanning.each.iter_mut().filter(|it| it.sent.is_none()) {
             client.queue.extend(spanning.last_reads.pop());
         }
@@ -322,7 +322,7 @@ pub(crate) fn check_final_state(world: &mut World) {
         let sent = spanning.each.iter().find_map(|client| Some(&client.sent.as_ref()?.operation));
         sent.or(spanning.last_reads.last()).map(|read| read.round.key("a"))
     });
-    for (round, calls) in std::mem::take(&mut world.clients.spanning.calls) {
+    for (round, calls) in std::mem::take(&mut world.clients.family_mut::<SpanningClients>().calls) {
         world.env.books.check("SP1 SP2");
         let error_us = world.truth.health.clock_error_us;
         if let Err(text) = checker::check(calls, error_us) {

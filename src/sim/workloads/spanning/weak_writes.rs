@@ -18,7 +18,6 @@ use rand::RngExt as _;
 
 use super::missed_deletes::Witness;
 use super::{RECOVERY_US, last_reply, may_begin, step_us};
-use crate::clients::Clients;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
@@ -82,30 +81,6 @@ struct Trial {
 impl WeakWriters {
     pub(crate) fn new(connections: Range<usize>) -> Self {
         Self { connections, ..Self::default() }
-    }
-
-    /// Sees the records that a node puts.
-    pub(crate) fn on_put(&mut self, place: Place, records: &[Box<Record>], now_us: u64) {
-        let Some(last) = self.trials.len().checked_sub(1) else { return };
-        for record in records {
-            let named = trial_of(&record.key).filter(|it| it.0 <= last);
-            // A vote matters only until both clients have replies, and the next trial begins.
-            let trial = &mut self.trials[named.map_or(last, |it| it.0)];
-            match named {
-                Some((_, true)) => trial.on_home_put(record),
-                Some((_, false)) => trial.on_key_put(record, now_us),
-                None => {}
-            }
-            if let Some(witness) = &mut trial.witness {
-                witness.on_put(place, record, now_us);
-            }
-        }
-    }
-
-    pub(crate) fn on_contact(&mut self, place: Place, contact: Contact, now_us: u64) {
-        if let Some(witness) = self.trials.last_mut().and_then(|it| it.witness.as_mut()) {
-            witness.on_contact(place, contact, now_us);
-        }
     }
 
     fn send(&mut self, io: &mut Io<'_>, index: usize, step: Step, level: &str, command: Words) {
@@ -174,6 +149,29 @@ impl ClientFamily for WeakWriters {
     fn end(&mut self, _io: &mut Io<'_>) {
         self.steps = [None; CONNECTIONS];
     }
+
+    fn on_put(&mut self, place: Place, records: &[Box<Record>], now_us: u64) {
+        let Some(last) = self.trials.len().checked_sub(1) else { return };
+        for record in records {
+            let named = trial_of(&record.key).filter(|it| it.0 <= last);
+            // A vote matters only until both clients have replies, and the next trial begins.
+            let trial = &mut self.trials[named.map_or(last, |it| it.0)];
+            match named {
+                Some((_, true)) => trial.on_home_put(record),
+                Some((_, false)) => trial.on_key_put(record, now_us),
+                None => {}
+            }
+            if let Some(witness) = &mut trial.witness {
+                witness.on_put(place, record, now_us);
+            }
+        }
+    }
+
+    fn on_contact(&mut self, place: Place, contact: Contact, now_us: u64) {
+        if let Some(witness) = self.trials.last_mut().and_then(|it| it.witness.as_mut()) {
+            witness.on_contact(place, contact, now_us);
+        }
+    }
 }
 
 impl Trial {
@@ -228,7 +226,7 @@ fn trial_of(key: &Key) -> Option<(usize, bool)> {
 
 /// Reads the key of every trial from the healed cluster.
 pub(super) fn check_final_state(world: &mut World) {
-    finish_reads(world, |Clients { weak_writers: writers, .. }, io| {
+    finish_reads(world, |writers: &mut WeakWriters, io| {
         let is_unread = writers.final_values.len() < writers.trials.len();
         if writers.steps[0].is_some() {
             writers.advance(io, 0);
@@ -238,7 +236,7 @@ pub(super) fn check_final_state(world: &mut World) {
         }
         is_unread.then(|| key(0))
     });
-    let WeakWriters { trials, final_values, .. } = &mut world.clients.weak_writers;
+    let WeakWriters { trials, final_values, .. } = world.clients.family_mut();
     let trials = std::mem::take(trials).into_iter().zip(std::mem::take(final_values));
     for (number, (trial, value)) in trials.enumerate() {
         if trial.acknowledged_us.is_some() {

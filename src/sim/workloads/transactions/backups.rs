@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::link::Link;
 use super::oracle::{Collection, Snapshot};
-use super::{FINAL_READ_US, uploads, workload};
+use super::{FINAL_READ_US, Transactions, uploads, workload};
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::machines::Family;
@@ -183,22 +183,25 @@ fn numbers(item: &Value) -> Vec<u64> {
 
 /// Waits for a new copy from the healed cluster, and checks the members of all copies.
 pub(super) fn check(world: &mut World) {
-    let backups = &mut world.clients.backups;
+    let backups = world.clients.family_mut::<Backups>();
     let mut complete = std::mem::replace(backups, Backups::new(backups.connections())).complete;
     let (client, end_us) = (backups.connections().start, world.env.now_us + FINAL_READ_US);
     world.with_clients(|_, io| io.hang_up(client));
-    while world.clients.backups.complete.is_empty() {
+    while world.clients.family::<Backups>().complete.is_empty() {
         if world.env.now_us >= end_us {
-            let text =
-                format!("stuck at {:?}: {}", world.clients.backups.backup, world.hosts.states());
+            let text = format!(
+                "stuck at {:?}: {}",
+                world.clients.family::<Backups>().backup,
+                world.hosts.states()
+            );
             return world.truth.violate(ONE_INSTANT, text);
         }
-        world.clients.backups.resume_us = 0;
-        world.with_clients(|clients, io| clients.backups.tick(io));
+        world.clients.family_mut::<Backups>().resume_us = 0;
+        world.with_family(|backups: &mut Backups, io| backups.tick(io));
         world.run_until(world.env.now_us + POLL_US);
     }
-    complete.append(&mut world.clients.backups.complete);
-    let facts = &world.clients.transactions.facts;
+    complete.append(&mut world.clients.family_mut::<Backups>().complete);
+    let facts = &world.clients.family::<Transactions>().facts;
     if let Some(text) = complete.iter().find_map(|it| facts.contradiction(it)) {
         world.truth.violate(ONE_INSTANT, text);
     }

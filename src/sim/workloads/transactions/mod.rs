@@ -72,12 +72,6 @@ impl Transactions {
         Self { clients: connections.enumerate().map(client).collect(), ..Self::default() }
     }
 
-    pub(crate) fn start(&self, env: &mut Env) {
-        for client in &self.clients {
-            env.schedule(POLL_US, SimEvent::Client { client: client.connection });
-        }
-    }
-
     /// The client that has this connection.
     pub(crate) fn index_of(&self, connection: usize) -> Option<usize> {
         self.clients.iter().position(|client| client.connection == connection)
@@ -161,59 +155,67 @@ impl ClientFamily for Transactions {
     fn acknowledged(&self) -> usize {
         self.facts.acknowledged()
     }
+
+    fn start(&self, env: &mut Env) {
+        for client in &self.clients {
+            env.schedule(POLL_US, SimEvent::Client { client: client.connection });
+        }
+    }
+}
+
+fn transactions(world: &mut World) -> &mut Transactions {
+    world.clients.family_mut()
 }
 
 /// Reads everything once more on the healed cluster, and judges the whole history.
 pub(crate) fn check_final_state(world: &mut World) {
-    if world.clients.transactions.clients.is_empty() {
+    if transactions(world).clients.is_empty() {
         return;
     }
     world.env.books.check("M1 M2 M3 M4 M5 M6 M7 M8 M9");
     uploads::check(world);
     backups::check(world);
     // The final reads of other keys use every connection, and one may still be under way here.
-    let connection = world.clients.transactions.clients[0].connection;
+    let connection = transactions(world).clients[0].connection;
     world.wait_long(TIMEOUT_US, |world| world.clients.json[connection].is_idle());
     (0..LAST_WRITES).for_each(|kind| check_commit(world, kind));
-    world.clients.transactions.last_reads =
-        Operation::last_reads(&world.clients.transactions.facts);
+    transactions(world).last_reads = Operation::last_reads(&transactions(world).facts);
     let end_us = world.env.now_us + FINAL_READ_US;
     while world.env.now_us < end_us {
-        if world.with_clients(|all, io| all.transactions.take_replies(io, 0)) {
-            let Some(read) = world.clients.transactions.last_reads.last().cloned() else { break };
-            world.with_clients(|all, io| all.transactions.send(io, 0, read, false));
+        if world.with_family(|all: &mut Transactions, io| all.take_replies(io, 0)) {
+            let Some(read) = transactions(world).last_reads.last().cloned() else { break };
+            world.with_family(|all: &mut Transactions, io| all.send(io, 0, read, false));
         }
         world.run_until(world.env.now_us + POLL_US);
     }
-    world.with_clients(|all, io| all.transactions.hang_up(io, 0));
-    if let Some(read) = world.clients.transactions.last_reads.last() {
+    world.with_family(|all: &mut Transactions, io| all.hang_up(io, 0));
+    if let Some(read) = world.clients.family::<Transactions>().last_reads.last() {
         let text = format!("{read:?} got no result: {}", world.hosts.states());
         world.truth.violate("V1 a healed cluster serves reads", text);
     }
     wake_ups::check(world);
-    for (invariant, text) in world.clients.transactions.facts.violations() {
+    for (invariant, text) in world.clients.family_mut::<Transactions>().facts.violations() {
         world.truth.history.violate(invariant, &Key::plain(""), text);
     }
 }
 
 /// Sends writes of one kind until one commits.
 fn check_commit(world: &mut World, kind: usize) {
-    let (before, end_us) =
-        (world.clients.transactions.acknowledged(), world.env.now_us + FINAL_READ_US);
+    let (before, end_us) = (transactions(world).acknowledged(), world.env.now_us + FINAL_READ_US);
     let mut last = None;
     while world.env.now_us < end_us {
-        if world.with_clients(|all, io| all.transactions.take_replies(io, 0)) {
-            if world.clients.transactions.acknowledged() > before {
+        if world.with_family(|all: &mut Transactions, io| all.take_replies(io, 0)) {
+            if transactions(world).acknowledged() > before {
                 return;
             }
-            let write = Operation::last_write(kind, &mut world.clients.transactions.facts);
-            world.with_clients(|all, io| {
-                all.transactions.send(io, 0, last.insert(write).clone(), false);
+            let write = Operation::last_write(kind, &mut transactions(world).facts);
+            world.with_family(|transactions: &mut Transactions, io| {
+                transactions.send(io, 0, last.insert(write).clone(), false);
             });
         }
         world.run_until(world.env.now_us + POLL_US);
     }
-    world.with_clients(|all, io| all.transactions.hang_up(io, 0));
+    world.with_family(|all: &mut Transactions, io| all.hang_up(io, 0));
     world
         .truth
         .violate(COMMITS, format!("nothing like {last:?} commits: {}", world.hosts.states()));

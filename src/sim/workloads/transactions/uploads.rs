@@ -240,23 +240,23 @@ fn generation_of(found: &[[String; 3]]) -> Option<u64> {
 
 /// Abandons what the faults have interrupted, and then waits for a new upload and a read of it.
 pub(super) fn check(world: &mut World) {
-    let uploads = &mut world.clients.uploads;
+    let uploads = world.clients.family_mut::<Uploads>();
     for link in &mut uploads.links {
         (link.sent_us, link.received) = (None, Vec::new());
     }
     (uploads.upload, uploads.read) = (None, None);
     let (before, end_us) = (uploads.begun, world.env.now_us + FINAL_READ_US);
     while world.env.now_us < end_us {
-        let uploads = &mut world.clients.uploads;
+        let uploads = world.clients.family_mut::<Uploads>();
         let is_stored = uploads.acknowledged.last() > Some(&before);
         if is_stored && uploads.upload.is_none() && uploads.read.is_none() && !uploads.wants_read {
             return;
         }
         uploads.next_upload_us = if is_stored { u64::MAX } else { 0 };
-        world.with_clients(|clients, io| clients.uploads.tick(io));
+        world.with_family(|uploads: &mut Uploads, io| uploads.tick(io));
         world.run_until(world.env.now_us + POLL_US);
     }
-    let Uploads { upload, read, .. } = &world.clients.uploads;
+    let Uploads { upload, read, .. } = world.clients.family();
     let text = format!("stuck at {upload:?} and {read:?}: {}", world.hosts.states());
     world.truth.violate(COMPLETES, text);
 }

@@ -32,7 +32,8 @@ impl World {
         let stage = match stage {
             Stopping::HandingOver(until_us)
                 if self.env.now_us < until_us
-                    && (!process.is_ready_to_stop() || self.clients.redis.awaits(place)) =>
+                    && (!process.is_ready_to_stop()
+                        || self.clients.families().any(|family| family.awaits(place))) =>
             {
                 stage
             }
