@@ -159,8 +159,19 @@ pub(crate) fn check_acknowledged(
     if copies.is_empty() || copies.iter().any(is_enough) {
         return;
     }
+    // A reply can be under way for seconds, and a fault may hit the fallback's disk meanwhile.
+    // The fallback's own acknowledgement was checked against its disk when it was sent.
+    let had_enough_hints = |dot: Dot| {
+        let had_hint = |&place: &Place| {
+            truth.ledger.has_kept(place, key, dot)
+                || truth.ledger.had_kept_before_fault(place, key, dot)
+        };
+        is_enough(&(count(&[dot]).0, places.clone().filter(had_hint).count()))
+    };
     if is_empty_retry() {
         truth.history.has_counted_empty_retry = true;
+    } else if truth.history.dots_of(id).any(had_enough_hints) {
+        truth.history.has_counted_destroyed_hint = true;
     } else {
         let text = format!(
             "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
@@ -213,4 +224,51 @@ pub(crate) fn check_acknowledged_in_sites(
 /// Whether a node's disk has held an event as a hint, or a disk falsely acknowledged it.
 fn is_kept(truth: &GroundTruth, place: Place, key: &Key, event: (PartitionId, Dot)) -> bool {
     truth.ledger.has_kept(place, key, event.1) || truth.history.is_lost(event)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use peerage_core::api::Level;
+    use peerage_core::shard::message::ReplicaItem;
+
+    use super::*;
+    use crate::machines::SimDisk;
+    use crate::scenario::options::Options;
+    use crate::scenario::{Context, Operation, Request, Scenario};
+    use crate::world::World;
+
+    #[test]
+    fn a_late_reply_may_count_only_the_hints_that_a_wiped_disk_had() {
+        for (had_hint, fallback, is_accepted) in
+            [(true, 1, true), (false, 1, false), (true, 2, false)]
+        {
+            let mut world = World::new(Scenario::of("late reply", Options::calm(3)), false);
+            world.run_until(4_000_000);
+            let (key, value, id) = (Key::plain("k"), Bytes::from_static(b"v"), WriteId(1));
+            let request =
+                Request::Set { key: key.clone(), value, context: Context::Absent, ttl_us: 0 };
+            let client = world.clients.checkers().start;
+            let write = Operation { client, via: None, request, level: Level::All, expect: None };
+            world.with_clients(|clients, io| clients.submit(io, write));
+            assert!(world.wait(|world| world.clients.are_idle()));
+
+            let World { truth, hosts, .. } = &mut world;
+            let dots: Vec<Dot> = truth.history.dots_of(id).collect();
+            let hint =
+                ReplicaItem { key: key.clone(), object: Object::default(), dots, stamp: None };
+            if had_hint {
+                truth.ledger.keep(2, &Key::plain("hint"), &hint);
+            }
+            truth.ledger.replace(2, hosts[2].node, &SimDisk::default());
+            check_acknowledged(truth, hosts, &key, id, (true, 0), Some(Acks { home: 1, fallback }));
+            assert_eq!(truth.history.violations().is_empty(), is_accepted);
+            assert_eq!(truth.history.has_counted_destroyed_hint, is_accepted);
+
+            // The wiped node itself may no longer claim the hint.
+            let claim = Statement::Kept(truth.partition(&key), key, hint.dots);
+            check_statement(truth, hosts, 2, &claim);
+            assert!(truth.history.violations().iter().any(|found| found.invariant == O1));
+        }
+    }
 }

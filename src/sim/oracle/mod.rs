@@ -115,7 +115,8 @@
 //!   catching up. The read then has the time limit of a request to the log, which is counted.
 //! * After a forced removal, Q2 checks majorities of all replicas only once the survivors have
 //!   reconciled.
-//! * O1 counts the retry of a write whose value is gone by the empty event that answers it.
+//! * O1 counts the retry of a write whose value is gone by the empty event that answers it. In a
+//!   reply to a client, it also counts a hint that was durable until a fault destroyed it.
 //! * Search hits must pass the checks of reads (L1 with a primary), and so must the keys that a
 //!   fresh search or a session leaves out.
 //!

@@ -124,6 +124,8 @@ pub struct History {
     first_loser_expiry_ms: Option<u64>,
     /// Whether a write has passed O1 or Q2 only by the event of an empty retry.
     pub(crate) has_counted_empty_retry: bool,
+    /// Whether a reply was accepted because of a hint that a fault had destroyed by then.
+    pub(crate) has_counted_destroyed_hint: bool,
     /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
     /// The most advanced wall clock of any node.

@@ -40,8 +40,10 @@ pub(crate) struct Ledger {
     held: BTreeMap<Place, BTreeSet<Event>>,
     /// Events held by a node's earlier disks, which have since been replaced.
     replaced: BTreeMap<Place, BTreeSet<Event>>,
-    /// Events that a disk has held as hints at any time.
+    /// Events that a disk has held as hints, apart from those that a fault has taken from it.
     kept: BTreeMap<Place, Kept>,
+    /// Hinted events that a disk had held before a fault wiped or damaged it.
+    kept_before_fault: BTreeSet<(Place, Key, Dot)>,
     /// The join of the stored contexts of each key.
     covered: BTreeMap<(Place, Key), VersionVector>,
     /// Clocks that a disk has held; replicas adopt clocks from each other.
@@ -133,6 +135,19 @@ impl Ledger {
     pub(crate) fn has_kept(&self, place: Place, key: &Key, dot: Dot) -> bool {
         let known = self.kept.get(&place).and_then(|kept| kept.get(key));
         known.is_some_and(|known| known.values().any(|known| known.contains(&dot)))
+    }
+
+    /// Whether a node's disk had held an event of a key as a hint before a fault hit that disk.
+    pub(crate) fn had_kept_before_fault(&self, place: Place, key: &Key, dot: Dot) -> bool {
+        self.kept_before_fault.contains(&(place, key.clone(), dot))
+    }
+
+    /// Ends a node's responsibility for its hints. The caller finds those that survived the fault.
+    fn set_hints_aside(&mut self, place: Place) {
+        for (key, hints) in self.kept.remove(&place).unwrap_or_default() {
+            let dots = hints.into_values().flatten();
+            self.kept_before_fault.extend(dots.map(|dot| (place, key.clone(), dot)));
+        }
     }
 
     /// Like `has_kept`, but only for the hint with the key `name`.
@@ -323,6 +338,7 @@ impl Ledger {
         for (file, bytes) in holders.into_iter().chain([(file, bytes.clone())]) {
             self.discard(place, file, &bytes);
         }
+        self.set_hints_aside(place);
         let mut kept = Kept::new();
         for (_, segment_file) in self.segment_files_of(place) {
             segment_file.note_hints(&mut kept);
@@ -367,7 +383,7 @@ impl Ledger {
 
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
     pub(crate) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
-        self.kept.remove(&place);
+        self.set_hints_aside(place);
         self.rescan(place, node, disk);
     }
 
