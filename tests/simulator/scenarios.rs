@@ -310,3 +310,31 @@ fn a_run_warns_of_skipped_and_doubtful_steps() {
 step = [{at = '0s', do = 'kill 4'}, {at = '1s', do = 'get k', expect = 'refused'}]";
     assert_says(&run_short(1, unpinned, &[]), &["warning: the seed decides which nodes hold k"]);
 }
+
+#[test]
+fn a_run_explains_the_common_mistakes_in_steps() {
+    let steps = "step = [
+  {at = '0s', do = 'set k v EX 10'},
+  {at = '0s', do = 'set k v level one'},
+  {at = '1s', do = 'kill 1,2'},
+  {at = '1.5s', do = 'get k'},
+  {at = '1.5s', do = '@3 get k'},
+]";
+    let warnings = [
+        "line 4: all of \"v EX 10\" is stored as the value; a TTL is written as in `--ttl 10s`",
+        "line 5: all of \"v level one\" is stored as the value; a level is written as in",
+        "line 7: the request was skipped: n1 was not running; a step that names no node goes to n1",
+        "too few replicas answered; `cluster.level`",
+    ];
+    assert_says(&run_short(0, steps, &[]), &warnings);
+    let intended = "step = [
+  {at = '0s', do = 'set k level ground'},
+  {at = '1s', do = 'kill 2,3'},
+  {at = '1.5s', do = 'get k', expect = 'refused'},
+]";
+    assert!(!run_short(0, intended, &[]).contains("warning"));
+    let rehearsal = "cluster.partitions = 8
+step = [{at = '0s', do = 'kill 2,3'}, {at = '1s', command = 'GET k', expect = 'ok'}]";
+    let unchecked = "not checked: the removal of old clock entries (C4)";
+    assert_says(&run_short(1, rehearsal, &[]), &[warnings[3], unchecked]);
+}

@@ -41,14 +41,11 @@ pub(super) fn tables(account: &Account) -> String {
 
 /// What one run has left out; empty if it has left out nothing.
 pub(super) fn gaps(account: &Account) -> String {
-    let skipped = account.invariants.iter().filter(|(_, it)| it.skipped > 0).map(|(id, _)| *id);
-    let excused = account.exemptions.keys().copied();
+    let excused = account.exemptions.keys().copied().map(String::from).collect();
     let mut text = warnings(account) + &missed_faults(account);
-    for (name, items, separator) in
-        [("not checked", skipped.collect::<Vec<_>>(), " "), ("excused", excused.collect(), "; ")]
-    {
+    for (name, items) in [("not checked", account.skipped_subjects()), ("excused", excused)] {
         if !items.is_empty() {
-            writeln!(text, "  {name}: {}", items.join(separator))
+            writeln!(text, "  {name}: {}", items.join("; "))
                 .expect("writing to a String cannot fail");
         }
     }

@@ -35,6 +35,14 @@ pub(crate) const CLIENT_TIMEOUT_US: u64 = 6_000_000;
 /// The invariant that is reported when a reply differs from a step's `expect`.
 pub(crate) const SCENARIO: &str = "the scenario expects";
 
+/// The warning about a step that was refused for lack of replicas, and did not expect that.
+pub(crate) const LEVEL_ADVICE: &str = "a request was refused because too few replicas answered; \
+    `cluster.level` or a step's `level` sets how many must, and at \"available\" a plain read or \
+    write needs only one";
+
+const DEFAULT_NODE_IS_DOWN: &str = "n1 was not running; a step that names no node goes to n1, so \
+    choose another with `@N` or `via`";
+
 /// A request that is ready to be sent: its bookkeeping and its JSON line.
 pub(crate) type Prepared = (Kind, String);
 /// The expected reply, and the invariant to report if it differs.
@@ -207,7 +215,10 @@ impl Client {
     ) {
         self.pace.begin_operation();
         if !io.connect(self.index, operation.via) {
-            let why = format!("n{} was not running", operation.via.unwrap_or_default() + 1);
+            let why = match operation.via {
+                Some(place) => format!("n{} was not running", place + 1),
+                None => String::from(DEFAULT_NODE_IS_DOWN),
+            };
             if operation.expect.is_none() {
                 self.warn(io.env, &format!("the request was skipped: {why}"));
             }
@@ -636,6 +647,13 @@ impl Pending {
         {
             let text = io.env.trace.journal.wrong_reply(client, expected, Some(bytes));
             io.truth.history.violate(invariant, &self.kind.key(), text);
+        }
+        if answer.code.as_deref() == Some("unavailable")
+            && io.env.trace.journal.line(client).is_some()
+            && !matches!(self.kind.level(), Consistency::One | Consistency::Available)
+            && !matches!(self.expect, Some((Answered::Refused, _)))
+        {
+            io.env.books.warn(None, LEVEL_ADVICE.into());
         }
         let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
         if let Some(place) = io.node(client).filter(|_| self.needs_only_its_site) {

@@ -32,7 +32,7 @@ use application::{Next, Question};
 use family::ClientFamily;
 use io::Io;
 pub(crate) use json::{
-    Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, Prepared, SCENARIO, quoted,
+    Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, LEVEL_ADVICE, Prepared, SCENARIO, quoted,
 };
 use search::Searcher;
 use workload::Workload;

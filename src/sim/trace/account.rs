@@ -20,6 +20,40 @@ pub(crate) const INVERTED_TIMESTAMPS: &str = "a later write got an earlier times
 
 const WARNINGS_SHOWN_MAX: usize = 10;
 
+/// The subject of the invariants whose ids begin like this. The last match counts.
+const SUBJECTS: &[(&str, &str)] = &[
+    ("A", "retries"),
+    ("B", "batches"),
+    ("C", "the agreement of replicas"),
+    ("C4", "the removal of old clock entries"),
+    ("CF", "the change feed"),
+    ("D", "which writes survive"),
+    ("E", "expiry"),
+    ("F", "search"),
+    ("G", "large collections"),
+    ("H", "hinted handoff"),
+    ("HC", "health checks"),
+    ("I", "cloned nodes"),
+    ("K", "the order of racing writes"),
+    ("L", "linearizability"),
+    ("M", "transactions"),
+    ("N", "pipelines"),
+    ("O", "what replies promise"),
+    ("OL", "overload"),
+    ("P", "layouts and upgrades"),
+    ("Q", "quorum reads"),
+    ("R", "ring changes and rebuilds"),
+    ("S", "sessions"),
+    ("SP", "transactions across partitions"),
+    ("T", "replaced and deleted values"),
+    ("U", "subscriptions"),
+    ("V", "availability"),
+    ("W", "crash recovery"),
+    ("X", "convergent types"),
+    ("Y", "eviction"),
+    ("Z", "bucket conversions"),
+];
+
 /// The account of one run, or the sum of many.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
@@ -92,6 +126,16 @@ impl Account {
             .map(|warning| format!("warning: {warning}"))
             .chain((more > 0).then(|| format!("and {more} more")))
             .collect()
+    }
+
+    /// The subjects of the skipped invariants in words, each with its ids.
+    pub fn skipped_subjects(&self) -> Vec<String> {
+        let mut subjects = BTreeMap::<&str, Vec<&str>>::new();
+        for (&id, _) in self.invariants.iter().filter(|(_, checks)| checks.skipped > 0) {
+            let row = SUBJECTS.iter().rfind(|(prefix, _)| id.starts_with(prefix));
+            subjects.entry(row.map_or("other invariants", |row| row.1)).or_default().push(id);
+        }
+        subjects.iter().map(|(subject, ids)| format!("{subject} ({})", ids.join(", "))).collect()
     }
 
     /// Each kind of scripted fault that was not injected, and how often.

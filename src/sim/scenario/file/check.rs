@@ -136,8 +136,11 @@ pub(super) fn contradictions(
             for value in values {
                 let write = writes.get(&(key, value));
                 if write.is_none_or(|write| write.at_us > step.at_us) {
-                    parser
-                        .error(*at, format!("{} has not been written by then", named(key, value)));
+                    let text = format!(
+                        "this read cannot return what it expects: no earlier step writes {}",
+                        named(key, value)
+                    );
+                    parser.error(*at, text);
                 }
             }
         }
@@ -168,7 +171,7 @@ fn writes<'s>(
             let refused = operation.expect == Some(Answered::Refused);
             if writes.insert(item, Write { at_us: step.at_us, refused }).is_some() {
                 let text = format!(
-                    "{} is written twice; each write needs a unique value",
+                    "two steps write {}; each write needs a unique value",
                     named(item.0, item.1)
                 );
                 parser.error(*at, text);
@@ -229,5 +232,5 @@ fn ends(
 }
 
 fn named(key: &Key, value: &Bytes) -> String {
-    format!("\"{}\" to \"{}\"", value.escape_ascii(), key.bytes.escape_ascii())
+    format!("\"{}\" to the key \"{}\"", value.escape_ascii(), key.bytes.escape_ascii())
 }

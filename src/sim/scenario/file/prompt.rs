@@ -16,6 +16,8 @@
 //!
 //! A request may begin with its node, and end with `--level`, `--context`, `--ttl` or `--siblings`,
 //! as in `"@2 get cart --level one"`. Requests that name no `client` share one for each node.
+//! A request that names no node goes to its client's current node, or else to n1, even if n1 is
+//! down.
 //!
 //! These words also work with fields, as in `do = "kill"` and `node = 2`.
 
@@ -26,6 +28,7 @@ use super::fields::{Fields, Parser, Value};
 use super::nodes::listed;
 use super::steps::{self, Reader};
 use crate::scenario::faults::{Fault, Kind};
+use crate::scenario::rehearsal::Warning;
 use crate::scenario::{Action, Step};
 
 /// The words of the prompt, and those of scenarios that they stand for.
@@ -46,6 +49,13 @@ const NO_STEPS: [(&str, &str); 5] = [
     ("search", "use `command = \"KV.SEARCH ...\"`"),
 ];
 const OPTIONS: &str = "--level, --context, --ttl and --siblings";
+/// Words that look like an option when they follow a value, and how a step gives that option.
+const OPTION_WORDS: [(&[&str], &str); 4] = [
+    (&["ex", "px", "ttl"], "a TTL is written as in `--ttl 10s`"),
+    (&["level"], "a level is written as in `--level one`"),
+    (&["context"], "a context is written as in `--context last_read`"),
+    (&["nx", "xx", "get", "exat", "pxat", "keepttl"], "the options of Redis need `command`"),
+];
 /// The length of a pause until its `resume` has been found.
 const UNTIL_RESUMED: u64 = u64::MAX;
 
@@ -67,6 +77,8 @@ impl Reader {
             return self.step(parser, fields).into_iter().collect();
         };
         let Some(line) = parser.read(at, Line::parse(line)) else { return Vec::new() };
+        self.warnings
+            .extend(line.doubt().map(|text| Warning { line: Some(parser.line(at)), text }));
         let mut table = fields.table.clone();
         insert(&mut table, at, "do", text(&line.word));
         for (name, value) in line.fields {
@@ -160,6 +172,17 @@ impl Line {
             line.add_arguments(rest)?;
         }
         Ok(line)
+    }
+
+    /// Warns of a value that seems to include an option, as in `set k v EX 10`.
+    fn doubt(&self) -> Option<String> {
+        let value = self.fields.iter().find(|(name, _)| *name == "value")?.1.as_str()?;
+        value.split_whitespace().skip(1).find_map(|word| {
+            let name = word.trim_start_matches('-').split('=').next()?.to_ascii_lowercase();
+            let (_, advice) =
+                OPTION_WORDS.iter().find(|(names, _)| names.contains(&name.as_str()))?;
+            Some(format!("all of {value:?} is stored as the value; {advice}"))
+        })
     }
 
     fn add_arguments(&mut self, rest: &str) -> Result<(), String> {

@@ -144,7 +144,7 @@ pub(super) struct Reader {
     ends: BTreeMap<usize, u64>,
     /// The offset of each `resume`, by its node and time.
     pub(super) resumes: BTreeMap<(Place, u64), usize>,
-    warnings: Vec<Warning>,
+    pub(super) warnings: Vec<Warning>,
     pub(super) clients: Vec<String>,
     /// Whether the file lists its clients, so that no step may name another.
     listed: bool,
@@ -718,9 +718,14 @@ fn answer<'t>(parser: &Parser<'t>, value: &'t Value<'t>) -> Option<Answered> {
     if matches!(value.get_ref(), DeValue::Array(_)) {
         return values(parser, value).map(Answered::Values);
     }
-    Some(match parser.word(value, "answer", &ANSWERS)? {
-        "ok" => Answered::Ok,
-        "refused" => Answered::Refused,
-        _ => Answered::Unknown,
-    })
+    let answer = match parser.text(value)? {
+        "ok" => Ok(Answered::Ok),
+        "refused" => Ok(Answered::Refused),
+        "unknown" => Ok(Answered::Unknown),
+        text => Err(format!(
+            "{text:?} is not a known answer (to expect this value, write `expect = [{text:?}]`){}",
+            literals::hint(text, &ANSWERS)
+        )),
+    };
+    parser.read(value.span().start, answer)
 }

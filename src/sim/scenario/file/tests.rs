@@ -315,7 +315,7 @@ fn contradictory_expectations_are_refused() {
     };
     let file = |parts: &[String]| format!("name = \"x\"\n{}", parts.concat());
     let twice = file(&[set("v", ""), set("v", "")]);
-    check_refused(&twice, &[(9, "\"v\" to \"k\" is written twice")]);
+    check_refused(&twice, &[(9, "two steps write \"v\" to the key \"k\"")]);
     let differs = file(&[set("v", ""), end("[\"v\"]"), end("[]")]);
     check_refused(&differs, &[(13, "different values of \"k\"")]);
     let again = file(&[set("v", ""), end("[\"v\"]"), end("[\"v\"]")]);
@@ -332,8 +332,9 @@ fn impossible_expected_replies_are_refused() {
     let get = "at = \"1s\"\ndo = \"get\"\nclient = \"a\"\nkey = \"k\"\n";
     check_step(
         &format!("{get}expect = [\"v\"]"),
-        &[(2, "\"v\" to \"k\" has not been written by then")],
+        &[(2, "no earlier step writes \"v\" to the key \"k\"")],
     );
+    check_step(&format!("{get}expect = \"v\""), &[(7, "write `expect = [\"v\"]`")]);
     let plain = format!("{get}expect = [\"v\", \"w\"]\n");
     let errors = Scenario::from_toml(&format!("name = \"x\"\n[[step]]\n{plain}"));
     let errors = errors.expect_err("a plain read shows one value");

@@ -15,10 +15,10 @@ use peerage_core::ordering::OrderBy;
 use peerage_core::shard::Record;
 use serde_json::Value;
 
-use crate::clients::SCENARIO;
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::TIMEOUT_US;
+use crate::clients::{LEVEL_ADVICE, SCENARIO};
 use crate::machines::SimEvent;
 use crate::machines::clock::UNIX_MS_START;
 use crate::scenario::Place;
@@ -333,6 +333,11 @@ impl RedisClients {
             let key = exchange.keys.first().cloned().unwrap_or_else(|| Key::plain(""));
             io.truth.history.violate(SCENARIO, &key, mismatch(origin, &exchange));
             journal.unexpected.push(journal.exchanges.len() + 1);
+            if !io.truth.ordered.has_primary
+                && reply::error(&value).is_some_and(|text| text.starts_with("UNAVAILABLE"))
+            {
+                io.env.books.warn(None, LEVEL_ADVICE.into());
+            }
         }
         journal.exchanges.push(exchange);
         match verdict {

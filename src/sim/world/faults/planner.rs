@@ -1,7 +1,7 @@
 //! Generates the faults of a run from its seed and options alone, before they happen.
 //!
 //! The schedule is plain data: a run can replay it, and the shrinker can shorten it to a smaller
-//! reproduction of the same bug. Each kind of fault is drawn in the file that defines it.
+//! reproduction of the same bug. Each kind of fault is drawn in the file that injects it.
 
 use peerage_core::ordering::OrderBy;
 use rand::RngExt as _;
