@@ -12,9 +12,8 @@ pub use super::adapters::shard::{Input, Output, Shard};
 
 /// The data-plane messages between shards, used both across nodes and within one node.
 pub mod message {
-    pub use peerage_core::legacy::{Message, RingMessage};
+    pub use peerage_core::legacy::{Message, Nack, ReadAnswer, RingMessage};
     pub use peerage_core::shard::message::{
-        CallId, HoldWork, Nack, PageOf, ReadAnswer, Recollection, Relay, ReplicaItem, Route,
-        Witness,
+        CallId, HoldWork, PageOf, Recollection, Relay, ReplicaItem, Route, Witness,
     };
 }

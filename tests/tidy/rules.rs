@@ -41,7 +41,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("hash", &["limits"]),
     ("time", &["limits"]),
     ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
-    ("api", &["limits", "planted", "hash", "time", "causality", "legacy::consistency"]),
+    (
+        "api",
+        &["limits", "planted", "hash", "time", "causality", "legacy::consistency", "legacy::fault"],
+    ),
     ("legacy", &[ANY_BELOW_SHELL, "cluster", "shard"]),
     ("config", VALUES),
     (
@@ -55,6 +58,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "causality",
             "api",
             "seq",
+            "legacy::stray",
             "legacy::zone",
         ],
     ),
@@ -76,7 +80,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "search",
         ],
     ),
-    ("redis", &["planted", "limits", "hash", "time", "causality", "api"]),
+    ("redis", &["planted", "limits", "hash", "time", "causality", "api", "legacy::transaction"]),
     ("search", &["limits", "planted", SOMETIMES, "hash", "time", "causality", "api"]),
     (
         "store",

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::collection::Kind;
-use super::{Denial, Rejection, RequestId};
+use super::{Denial, Rejection, RequestId, Subcode};
 use crate::limits;
 
 /// The outcome of a failed operation.
@@ -240,12 +240,9 @@ pub enum Fault {
     Rejected(#[from] Rejection),
 }
 
-/// Begins the detail of a write that has no key. The fields of a fault are frozen.
-const BUCKET_CHANGE_TIMED_OUT: &str = "the change of the bucket timed out";
-
 /// The advice for a write whose outcome is unknown.
 fn advice(id: RequestId, detail: &str) -> &'static str {
-    if detail.starts_with(BUCKET_CHANGE_TIMED_OUT) {
+    if Subcode::BucketChangeTimedOut.is_in(detail) {
         "`peerage bucket list` shows the bucket, and the command is safe to repeat"
     } else if id.is_given() {
         "resend it to any node with the same request id"
@@ -259,7 +256,7 @@ fn count_note(answered: u8, needed: u8) -> String {
     if (answered, needed) == (0, 1) {
         return String::new();
     }
-    format!("too few replicas answered ({answered} of {needed} required): ")
+    format!("{} answered ({answered} of {needed} required): ", Subcode::TooFewReplicas)
 }
 
 /// A write that no second replica could lead gets no id, so there is none to ask about.
@@ -270,7 +267,10 @@ fn id_note(id: RequestId) -> String {
 impl Fault {
     /// The unknown outcome of a change of a bucket.
     pub(crate) fn bucket_change_timed_out(request_id: RequestId, why: &str) -> Self {
-        Self::OutcomeUnknown { request_id, detail: format!("{BUCKET_CHANGE_TIMED_OUT}: {why}") }
+        Self::OutcomeUnknown {
+            request_id,
+            detail: format!("{}: {why}", Subcode::BucketChangeTimedOut),
+        }
     }
 
     /// The refusal to show collections of so many bytes in one answer.

@@ -21,6 +21,7 @@ pub(crate) mod conversion;
 pub(crate) mod deadline;
 mod expiry;
 mod fault;
+pub(crate) mod internal;
 mod parts;
 pub(crate) mod redis_settings;
 mod reply;
@@ -39,6 +40,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::causality::{Dot, Entry, NodeId, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
+pub(crate) use crate::legacy::fault::FaultReason;
+pub use crate::legacy::fault::Subcode;
 use crate::time::Hlc;
 pub use access::session::{IN_SESSION, Session, SessionExt};
 pub use access::{
@@ -64,6 +67,7 @@ pub use convergent::spans::is_split;
 pub(crate) use deadline::is_default_timeout;
 pub use expiry::{ENDS, EXPIRY_MS_MAX, Expiry, OnlyIf, TTL_WORDS};
 pub use fault::{Fault, Outcome};
+pub(crate) use internal::InternalReply;
 pub use parts::{Download, STAGING_BUCKET, Upload};
 pub use reply::Reply;
 pub use request::id::{Attempt, RequestId, SEVERAL_KEYS, may_have_more_keys, print_of_part};

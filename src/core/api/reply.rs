@@ -4,7 +4,9 @@ use bytes::Bytes;
 
 use super::changes::ChangeBatch;
 use super::value::Evaluated;
-use super::{Conflicts, Explained, Fault, Page, Read, Searched, Settled, Verified, Written};
+use super::{
+    Conflicts, Explained, Fault, InternalReply, Page, Read, Searched, Settled, Verified, Written,
+};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
 
@@ -65,6 +67,8 @@ pub enum Reply {
     /// The success of a request at `available` that did without a majority. It goes only from the
     /// coordinator to its client's connection.
     Degraded(Box<Self>),
+    /// The reply to a request that a shard has made for itself.
+    Internal(InternalReply),
 }
 
 impl Reply {

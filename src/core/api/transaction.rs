@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::access::scope::AccessScope;
 use super::collection::Kind;
-use super::{CutQuestion, PlacedBucket, Read};
+use super::{Command, CutQuestion, Op, PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot, NodeId};
 use crate::hash::{BucketId, Key};
 use crate::time::Hlc;
@@ -241,6 +241,13 @@ impl Statement {
 }
 
 impl Broadcast {
+    /// The broadcast that an operation asks for, if any.
+    #[inline]
+    pub(crate) fn of(op: &Op) -> Option<&Self> {
+        let Op::Conditional(command) = op else { return None };
+        if let Command::Broadcast(broadcast) = &**command { Some(broadcast) } else { None }
+    }
+
     /// Whether it has messages for the subscribers of all nodes.
     pub(crate) fn has_messages(&self) -> bool {
         self.notices.iter().any(|it| matches!(it, Notice::Publish { .. } | Notice::KeyEvent { .. }))

@@ -3,15 +3,15 @@
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Reply, Request};
-use crate::api::{Cause, Fault, Holding, RequestId, Scan};
+use super::{Nack, ReadAnswer, Reply, Request};
+use crate::api::{Broadcast, Cause, Fault, Holding, RequestId, Scan};
 use crate::causality::{NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{
-    CallId, HoldWork, Message as Own, Nack, PageOf, ReadAnswer, Recollection, Relay, ReplicaItem,
-    Requests, RequestsPage, RingMessage as OwnRing, Route, Witness,
+    CallId, HoldWork, Message as Own, PageOf, Recollection, Relay, ReplicaItem, Requests,
+    RequestsPage, RingMessage as OwnRing, Route, Witness,
 };
-use crate::shard::{ChangesMessage, Envelope, SearchMessage};
+use crate::shard::{ChangesMessage, Envelope, SearchMessage, ShardId};
 
 /// A request or response between shards. [`crate::shard::Message`] describes the variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,6 +252,16 @@ impl Message {
     }
 }
 
+impl Route {
+    /// The route of a request for a shard, modulo the number of shards of the receiving node. The
+    /// released routes address requests only to partitions, and partition p belongs to shard
+    /// p mod S.
+    #[inline]
+    pub(crate) fn of_request_to(shard: ShardId) -> Self {
+        Self::Partition(PartitionId(shard.0))
+    }
+}
+
 /// Matches a message of one type, and builds the other. The variants that have the same fields in
 /// both are listed here, and the caller adds arms for the rest.
 macro_rules! convert {
@@ -259,11 +269,8 @@ macro_rules! convert {
         convert!($message: $from { $($rest)+ }
             Replicate { call, partition, left_ms, items, repair, cause }
             ReplicateBatch { call, partition, left_ms, items }
-            ReplicateAck { call, refusal }
             Read { call, partition, key, full_up_to, left_ms, session, write }
-            ReadReply { call, answer, witness }
             Page { call, partition, scan, of, left_ms }
-            PageReply { call, items, known, next, refusal }
             Count { call, partition, bucket }
             CountReply { call, count, events }
             Outcome { call, partition, key, id, deny, left_ms }
@@ -284,6 +291,7 @@ macro_rules! convert {
     };
     ($message:ident: $from:ident { $($rest:tt)+ } $($variant:ident $fields:tt)+) => {
         match $message {
+            $($rest)+
             $($from::$variant $fields => Self::$variant $fields,)+
             $from::Consensus(envelope) => Self::Consensus(envelope),
             $from::Search(message) => Self::Search(message),
@@ -293,7 +301,6 @@ macro_rules! convert {
             $from::ForwardReply { call, reply } => {
                 Self::ForwardReply { call, reply: Box::new((*reply).into()) }
             }
-            $($rest)+
         }
     };
 }
@@ -301,6 +308,20 @@ macro_rules! convert {
 impl From<Own> for Message {
     fn from(message: Own) -> Self {
         convert!(message: Own {
+            Own::Broadcast { call, shard, request } => {
+                let request = Box::new((*request).into());
+                Self::Forward { call, partition: PartitionId(shard.0), request }
+            }
+            Own::ReplicateAck { call, refusal } => {
+                Self::ReplicateAck { call, refusal: refusal.map(Nack::encode) }
+            }
+            Own::ReadReply { call, answer, witness } => {
+                Self::ReadReply { call, answer: ReadAnswer::encode(answer), witness }
+            }
+            Own::PageReply { call, items, known, next, refusal } => {
+                let refusal = refusal.map(Nack::encode);
+                Self::PageReply { call, items, known, next, refusal }
+            }
             Own::Fenced { epoch, message } => {
                 Self::Ring(RingMessage::Fenced { epoch, message: Box::new((*message).into()) })
             }
@@ -334,6 +355,22 @@ impl From<Own> for Message {
 impl From<Message> for Own {
     fn from(message: Message) -> Self {
         convert!(message: Message {
+            Message::Forward { call, partition, request }
+                if Broadcast::of(&request.op).is_some() =>
+            {
+                let request = Box::new((*request).into());
+                Self::Broadcast { call, shard: ShardId(partition.0), request }
+            }
+            Message::ReplicateAck { call, refusal } => {
+                Self::ReplicateAck { call, refusal: refusal.map(Nack::decode_for_write) }
+            }
+            Message::ReadReply { call, answer, witness } => {
+                Self::ReadReply { call, answer: answer.decode(), witness }
+            }
+            Message::PageReply { call, items, known, next, refusal } => {
+                let refusal = refusal.map(Nack::decode_for_read);
+                Self::PageReply { call, items, known, next, refusal }
+            }
             Message::Ring(message) => message.into(),
         })
     }

@@ -1,8 +1,17 @@
 //! The released reply. It is also the form in which the log stores results for retries.
 //!
-//! The result of Redis commands is encoded in `Written::previous` if keys were written, and
-//! otherwise in `Unchanged::shown`. Those bytes look like any value, so only whoever knows the
-//! request can convert them back: see [`has_result`] and [`decode_result`].
+//! | in the core | in the released reply |
+//! | --- | --- |
+//! | the result of Redis commands | bytes in `Written::previous`, or else in `Unchanged::shown` |
+//! | the answer to a step of a transaction | bytes in `Unchanged::shown` |
+//! | the keys of a script that needs other partitions | a page |
+//! | the result of a sweep | `Unchanged` |
+//! | an acknowledgement | a count of 0 |
+//! | what the write of a convergent MULTI has found | bytes in `Written::previous` |
+//! | a batch of the change feed | a page whose last key holds the cursor |
+//!
+//! All but the last look like ordinary replies, so only whoever knows the request can convert them
+//! back: see [`decode_reply`], and `log_reply.rs` for the tasks of a consensus log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,9 +19,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::api::changes::ChangeBatch;
 use crate::api::value::Evaluated;
 use crate::api::{
-    self, Command, Conflicts, Explained, Fault, Page, Read, Searched, Settled, Verified, Written,
+    self, Command, Conflicts, Explained, Fault, InternalReply, Page, Read, Searched, Settled,
+    Verified, Written,
 };
-use crate::causality::Dot;
+use crate::causality::{Dot, Entry};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// Marks the last item of a page that is a batch. Nothing is stored in it.
@@ -87,6 +97,7 @@ impl From<api::Reply> for Reply {
             api::Reply::Unchanged { existed, shown } => Self::Unchanged { existed, shown },
             api::Reply::Defined { epoch } => Self::Defined { epoch },
             api::Reply::Evaluated { result, written } => encode_result(&result, written),
+            api::Reply::Internal(reply) => encode_internal(&reply),
             api::Reply::Degraded(reply) => (*reply).into(),
             api::Reply::Changes(batch) => Self::Page(encode_batch(*batch)),
         }
@@ -123,6 +134,8 @@ impl Serialize for api::Reply {
         // A result may be large, so it is not copied first.
         let released = if let Self::Evaluated { result, written } = self {
             encode_result(result, written.clone())
+        } else if let Self::Internal(reply) = self {
+            encode_internal(reply)
         } else {
             self.clone().into()
         };
@@ -142,6 +155,18 @@ pub fn has_result(command: &Command) -> bool {
         return write.edit.has_result();
     }
     matches!(command, Command::Transaction(_) | Command::Broadcast(_))
+}
+
+/// Completes the conversion of the reply to `command`. A reply that was never encoded stays as it
+/// is.
+#[inline]
+pub(crate) fn decode_reply(command: &Command, reply: &mut api::Reply) {
+    if let (Command::Transaction(_), api::Reply::Page(page)) = (command, &mut *reply) {
+        let keys = page.items.drain(..).map(|(key, _)| key).collect();
+        *reply = api::Reply::Internal(InternalReply::NeedsPartitions(keys));
+    } else if has_result(command) {
+        decode_result(reply);
+    }
 }
 
 /// Completes the conversion of a reply to a command that [has a result](has_result). A reply that
@@ -164,6 +189,44 @@ fn encode_result(result: &Evaluated, written: Option<Written>) -> Reply {
     match written {
         None => Reply::Unchanged { existed: false, shown: bytes },
         Some(written) => Reply::Written(Written { previous: bytes, ..written }),
+    }
+}
+
+fn encode_internal(reply: &InternalReply) -> Reply {
+    match reply {
+        InternalReply::Step(step) => {
+            let bytes = postcard::to_stdvec(step).expect("it is encoded into memory");
+            Reply::Unchanged { existed: false, shown: Some(bytes.into()) }
+        }
+        InternalReply::NeedsPartitions(keys) => {
+            let items = keys.iter().map(|key| (key.clone(), None)).collect();
+            Reply::Page(Page { items, next: Token(0) })
+        }
+        InternalReply::Swept(swept) => {
+            Reply::Unchanged { existed: swept.found_garbage, shown: swept.next.clone() }
+        }
+        InternalReply::EarlierBatch { is_applied } => Reply::Count((*is_applied).into()),
+        InternalReply::Ack => Reply::Count(0),
+    }
+}
+
+/// What a leader returns for its write of one key of a convergent MULTI.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BlockWritten {
+    /// The value before the write.
+    pub(crate) found: Option<Entry>,
+    pub(crate) events: Vec<(PartitionId, Dot)>,
+}
+
+impl BlockWritten {
+    /// The contents of `Written::previous`.
+    pub(crate) fn encode(&self) -> Bytes {
+        postcard::to_stdvec(self).expect("it is encoded into memory").into()
+    }
+
+    /// `None` if the write was a retry, whose leader no longer knows the old value.
+    pub(crate) fn decode(written: &Written) -> Option<Self> {
+        postcard::from_bytes(written.previous.as_ref()?).ok()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The released encoding of a transaction. It has no field for a scope, which is therefore a last
 //! statement. A leader that does not know that statement aborts. Counts of subscribers follow in
-//! the same way.
+//! the same way. A write of a bucket's conversion is the only statement of its transaction.
 
 use std::borrow::Cow;
 
@@ -15,6 +15,7 @@ use crate::hash::Key;
 /// The first word of the statement that carries a scope. No command has this name.
 const SCOPE_WORD: &[u8] = b"(scope)";
 const RECEIVERS_WORD: &[u8] = b"(receivers)";
+const RELOCATION_WORD: &[u8] = b"(relocate)";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Transaction")]
@@ -38,6 +39,20 @@ pub(crate) fn statements(transaction: &Transaction) -> Cow<'_, [Statement]> {
         statements.to_mut().push(Statement::new([SCOPE_WORD, &encoded].into_iter()));
     }
     statements
+}
+
+/// The statement for a write of the conversion whose stage began in `epoch`.
+pub(crate) fn encode_relocation(epoch: u64, relocation: &impl Serialize) -> Statement {
+    let encoded = postcard::to_stdvec(&(epoch, relocation)).expect("it is encoded into memory");
+    Statement::new([RELOCATION_WORD, &encoded].into_iter())
+}
+
+impl Transaction {
+    /// The epoch and the encoded relocation, if this is a write of a conversion.
+    pub(crate) fn relocation(&self) -> Option<(u64, &[u8])> {
+        postcard::take_from_bytes(self.statements.first()?.frame.strip_prefix(RELOCATION_WORD)?)
+            .ok()
+    }
 }
 
 impl Serialize for Transaction {

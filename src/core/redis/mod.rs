@@ -138,11 +138,6 @@ pub(crate) fn aborted(reason: String) -> Fault {
     Rejection::Aborted { reason }.into()
 }
 
-/// The fault of pipelined scripts that take too long to share a commit. No client sees it.
-pub(crate) fn run_too_long() -> Fault {
-    aborted(String::from("the scripts take too long to share a timeout"))
-}
-
 /// The fault of a script that lists the keys of a bucket which no single log orders.
 pub(crate) fn cannot_list() -> Fault {
     aborted(String::from(

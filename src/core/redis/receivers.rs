@@ -9,17 +9,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::aborted;
 use crate::api::transaction::Receivers;
-use crate::api::{Fault, Rejection};
-use crate::encoding::Hex;
+use crate::api::{Fault, FaultReason};
 
 /// A script may name other channels in each run. After so many rounds, a new one counts as empty.
 const ROUNDS_MAX: u8 = 3;
 /// The most bytes of channel names that one round counts.
 const NAME_BYTES_MAX: usize = 256 * 1024;
-/// Begins the reason of the fault. The channels follow in hexadecimal. No client sees it.
-const UNCOUNTED: &str = "the subscribers of these channels must be counted first: ";
 
 /// The counts that one run has, and those that it lacks.
 #[derive(Debug, Default)]
@@ -51,16 +47,14 @@ impl Audience {
         if self.uncounted.is_empty() {
             return Ok(());
         }
-        let names: Vec<String> = self.uncounted.iter().map(|it| Hex(it).to_string()).collect();
-        Err(aborted(format!("{UNCOUNTED}{}", names.join(","))))
+        Err(FaultReason::UncountedSubscribers(self.uncounted.iter().cloned().collect())
+            .into_fault())
     }
 }
 
 /// The channels that a run wants counted, if that is why it has ended. Such a fault must not be
 /// stored as the result of a request.
 pub(crate) fn uncounted(fault: &Fault) -> Option<Vec<Bytes>> {
-    let Fault::Rejected(Rejection::Aborted { reason }) = fault else { return None };
-    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    let name = |digits: &str| digits.as_bytes().chunks(2).map(byte).collect::<Option<Bytes>>();
-    reason.strip_prefix(UNCOUNTED)?.split(',').map(name).collect()
+    let FaultReason::UncountedSubscribers(channels) = FaultReason::of(fault)? else { return None };
+    Some(channels)
 }

@@ -16,7 +16,7 @@ use axum::Json;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use peerage_core::api::{Denial, Fault};
+use peerage_core::api::{Denial, Fault, Subcode};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -85,7 +85,7 @@ impl Problem {
             "OVERLOADED" => "overloaded",
             "UNAVAILABLE" => "unavailable",
             "READONLY" | "MOVED" => "not_primary",
-            _ if detail == Fault::NoBucket.to_string() => "no_bucket",
+            _ if Subcode::NoBucket.is_in(detail) => "no_bucket",
             _ => "bad_request",
         };
         Self::refusal(code.unwrap_or(usual), detail)

@@ -334,6 +334,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
         | Message::Content(_)
         | Message::Survey(_)
         | Message::Tracking(_)
+        | Message::Broadcast { .. }
         | Message::Chunks(_)
         | Message::Release { .. } => {}
     }
@@ -343,7 +344,9 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
 /// A message's name in reports, its call id, and whether it is a response.
 fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
     match message {
-        Message::Forward { call, .. } => ("forward", Some(*call), false),
+        Message::Forward { call, .. } | Message::Broadcast { call, .. } => {
+            ("forward", Some(*call), false)
+        }
         Message::ForwardReply { call, .. } | Message::OutcomeReply { call, .. } => {
             ("outcome", Some(*call), true)
         }

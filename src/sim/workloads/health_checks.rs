@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use peerage_core::api::Subcode;
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::{ExtensionExt, LayoutExt};
 use peerage_core::hash::BucketId;
@@ -159,7 +160,7 @@ impl Probe {
     /// Returns whether the node still has time to notice.
     fn judge_unreported(&mut self, io: &mut Io<'_>, health: &Readiness, error: &str) -> bool {
         let (now_us, since_us) = (io.env.now_us, self.unreported_since_us);
-        let is_paused = error.contains("is being converted");
+        let is_paused = Subcode::BucketConverting.is_in(error);
         self.paused_since_us = is_paused.then(|| self.paused_since_us.unwrap_or(now_us));
         let due_us = match self.paused_since_us {
             Some(paused_us) => since_us.max(paused_us) + PAUSE_NOTICE_US,

@@ -64,6 +64,8 @@ pub(crate) struct Bootstrap {
     next_poll: Mono,
     /// The status message that says what the node is waiting for.
     text: String,
+    /// Whether `text` says at most that a cluster was found, so that a join request replaces it.
+    is_text_preliminary: bool,
 }
 
 impl Bootstrap {
@@ -79,6 +81,7 @@ impl Bootstrap {
             next_join_request: Mono(0),
             next_poll: Mono(0),
             text: String::new(),
+            is_text_preliminary: true,
         }
     }
 
@@ -188,7 +191,7 @@ impl Bootstrap {
                     return;
                 }
                 Ok(Some((cluster, members))) => {
-                    self.ask_to_join(cx, consensus, cluster, &members, &seeds)
+                    return self.ask_to_join(cx, consensus, cluster, &members, &seeds);
                 }
                 Ok(None) => match self.join_target {
                     Some(cluster) => format!(
@@ -200,8 +203,12 @@ impl Bootstrap {
                 },
             }
         };
+        self.set_text(cx, text, false);
+    }
+
+    fn set_text(&mut self, cx: &mut Context, text: String, is_preliminary: bool) {
         if !text.is_empty() && text != self.text {
-            self.text = text;
+            (self.text, self.is_text_preliminary) = (text, is_preliminary);
             cx.changed = true;
         }
     }
@@ -255,7 +262,7 @@ impl Bootstrap {
         cluster: ClusterId,
         members: &[NodeId],
         seeds: &[Seed],
-    ) -> String {
+    ) {
         let now = cx.now.mono;
         let found_at = *self.found_cluster_at.get_or_insert(now);
         let linked = |seed: &Seed| {
@@ -263,10 +270,11 @@ impl Bootstrap {
         };
         let may_wait = now < found_at.plus_ms(OTHER_SEEDS_MS);
         if self.join_target.is_none() && may_wait && !seeds.iter().all(linked) {
-            return format!("found cluster {cluster}; briefly waiting for the other seeds");
+            let text = format!("found cluster {cluster}; briefly waiting for the other seeds");
+            return self.set_text(cx, text, true);
         }
         if now < self.next_join_request {
-            return String::new();
+            return;
         }
         let reachable: Vec<NodeId> =
             members.iter().copied().filter(|&node| cx.links.reaches(node)).collect();
@@ -281,7 +289,8 @@ impl Bootstrap {
             for node in reachable {
                 cx.send(node, Message::BirthSeeds(info.clone()));
             }
-            return format!("found cluster {cluster}");
+            let text = format!("found cluster {cluster}");
+            return self.set_text(cx, text, true);
         };
         if self.join_target.is_none() {
             self.join_target = Some(cluster);
@@ -293,15 +302,15 @@ impl Bootstrap {
             Ok(request) => cx.send(member, request),
             Err(refusal) => cx.refuse(refusal),
         }
-        if self.text.is_empty() || self.text.starts_with("found cluster") {
-            return format!("asked to join cluster {cluster}");
+        if self.is_text_preliminary {
+            self.set_text(cx, format!("asked to join cluster {cluster}"), false);
         }
-        String::new()
     }
 
     pub(crate) fn on_join_pending(&mut self, cx: &mut Context, text: &str) {
         if cx.chain.newest().is_none() {
             self.text = format!("joining a cluster: {text}");
+            self.is_text_preliminary = false;
             cx.changed = true;
         }
     }

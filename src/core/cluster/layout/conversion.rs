@@ -2,7 +2,7 @@
 
 use crate::api::conversion::{Conversion, ConversionStep, Progress, Stage};
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Capability, Concurrent, Fault};
+use crate::api::{BucketChange, Capability, Concurrent, Fault, Subcode};
 use crate::cluster::Layout;
 use crate::hash::{BucketId, CURSOR_MARKS};
 
@@ -25,8 +25,9 @@ impl Layout {
             return Ok(());
         }
         let text = format!(
-            "bucket {name} is being converted; nothing was changed; wait for that, or run `peerage \
-             bucket cancel {name}`"
+            "bucket {name} {}; nothing was changed; wait for that, or run `peerage \
+             bucket cancel {name}`",
+            Subcode::BucketConverting
         );
         Err(Fault::BadBucket { text })
     }

@@ -21,12 +21,8 @@ use crate::causality::NodeId;
 use crate::cluster::bootstrap::seeds::Seeds;
 use crate::cluster::message::CODE_OTHER_CLUSTER;
 use crate::cluster::{ClusterId, Context, Hello, Refusal, Role};
+use crate::legacy::stray::Evidence;
 use crate::time::Mono;
-
-/// The endings of a refusal that say what the refusing cluster knows. Peers compare them, so they
-/// are part of the peer protocol.
-const MISSES_NODE: &str = ". The first cluster misses a member with that name or address";
-const IS_IN_USE: &str = ". The first cluster is in use";
 
 /// Time after which a caller is forgotten, and so may be dialled again, in milliseconds.
 const CALLER_MS: u64 = 5_000;
@@ -88,7 +84,7 @@ impl StrayDetector {
                  merge, and each keeps its data. To move a node, start it with a new --data-dir \
                  and a --seed, and with --replace if it was a member there{}",
                 hello.name,
-                self.ending(cx, hello)
+                self.evidence(cx, hello).map_or("", Evidence::encode)
             ),
             (None, Some(Verdict { member_addr, .. })) => {
                 format!("{name} has formed a cluster by mistake; use --seed {member_addr}")
@@ -98,14 +94,14 @@ impl StrayDetector {
         Err(Refusal::new(CODE_OTHER_CLUSTER, text))
     }
 
-    fn ending(&self, cx: &Context, hello: &Hello) -> &'static str {
+    fn evidence(&self, cx: &Context, hello: &Hello) -> Option<Evidence> {
         let has_fellows = cx.member_count() > 1;
         if has_fellows && misses(cx, hello) {
-            MISSES_NODE
+            Some(Evidence::MissesNode)
         } else if has_fellows || !self.is_empty && self.verdict.is_none() {
-            IS_IN_USE
+            Some(Evidence::InUse)
         } else {
-            ""
+            None
         }
     }
 
@@ -128,8 +124,9 @@ impl StrayDetector {
         });
         let callers = self.callers.values().filter(|caller| Some(caller.cluster) == cluster);
         let is_seed = seeds.addrs(cx).any(|seed| seed == addr);
-        let is_evident = text.ends_with(MISSES_NODE)
-            || is_seed && text.ends_with(IS_IN_USE)
+        let evidence = Evidence::decode(text);
+        let is_evident = evidence == Some(Evidence::MissesNode)
+            || is_seed && evidence == Some(Evidence::InUse)
             || self.is_empty && (is_seed || callers.count() > 1);
         if is_evident && self.may_become_stray(cx) {
             let is_new =

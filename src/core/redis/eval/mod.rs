@@ -40,11 +40,11 @@ use bytes::Bytes;
 
 use super::commands::{self, Command, Control};
 use super::receivers::Audience;
-use super::{Arguments, Refusal, Value, aborted, blocking, functions, needs_upgrade, run_too_long};
+use super::{Arguments, Refusal, Value, aborted, blocking, functions, needs_upgrade};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Miss;
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Fault, Read, Rejection};
+use crate::api::{Fault, FaultReason, Read, Rejection};
 use crate::hash::Key;
 use crate::limits::{
     ANSWER_BYTES_MAX, BATCH_KEYS_MAX, LARGE_SCRIPT_KEY_STEPS, RUN_BYTES_MAX,
@@ -99,7 +99,7 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     }
     let result = if transaction.has_script && transaction.is_run() {
         let result = keyspace.meter().within(TURN_STEPS, || run_statements(keyspace, transaction));
-        result.unwrap_or_else(|| Err(run_too_long()))
+        result.unwrap_or_else(|| Err(FaultReason::RunTooLong.into_fault()))
     } else {
         run_statements(keyspace, transaction)
     };
@@ -139,7 +139,7 @@ pub(crate) fn run_on_reads(
 }
 
 fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Fault> {
-    if let Some((_, encoded)) = relocation::of(transaction) {
+    if let Some((_, encoded)) = transaction.relocation() {
         return relocation::run(keyspace, &transaction.keys, encoded);
     }
     // The result of a write may be stored for retries.

@@ -6,14 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Keyspace, upload};
 use crate::api::collection::Kind;
-use crate::api::transaction::{Impact, Statement, Transaction};
+use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Upload};
 use crate::hash::Key;
+use crate::legacy::transaction::encode_relocation;
 use crate::redis::transaction::Builder;
 use crate::redis::{Refusal, Value, aborted};
-
-/// The first word of the statement. No command has this name.
-const WORD: &[u8] = b"(relocate)";
 
 /// What happens to the keys of the transaction. Repeating it does no harm.
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,19 +26,13 @@ impl Relocation {
     /// `keys` are in ascending order, and `epoch` names the stage of the conversion.
     pub(crate) fn into_transaction(self, keys: Vec<Key>, epoch: u64) -> Transaction {
         let bucket = if let Self::Upload(it) = &self { it.key.bucket } else { keys[0].bucket };
-        let encoded = postcard::to_stdvec(&(epoch, &self)).expect("it is encoded into memory");
         Transaction {
-            statements: vec![Statement::new([WORD, &encoded].into_iter())],
+            statements: vec![encode_relocation(epoch, &self)],
             keys,
             impact: if matches!(self, Self::Delete) { Impact::Removes } else { Impact::Adds },
             ..Builder::new(bucket).into_single(usize::MAX)
         }
     }
-}
-
-/// The epoch and the encoded relocation, if a transaction is one.
-pub(crate) fn of(transaction: &Transaction) -> Option<(u64, &[u8])> {
-    postcard::take_from_bytes(transaction.statements.first()?.frame.strip_prefix(WORD)?).ok()
 }
 
 pub(super) fn run(

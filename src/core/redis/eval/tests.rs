@@ -229,7 +229,11 @@ fn scripts_share_a_timeout_only_if_they_are_quick() {
         transaction.statements = vec![transaction.statements[0].clone(); scripts];
         let mut keyspace = keyspace(&transaction);
         let stop = run(&mut keyspace, &transaction).err();
-        assert_eq!(stop, (!fits).then(|| Stop::Aborted(run_too_long())), "{loops}");
+        assert_eq!(
+            stop,
+            (!fits).then(|| Stop::Aborted(FaultReason::RunTooLong.into_fault())),
+            "{loops}"
+        );
         assert!(scripts == 1 || (8_000..=TURN_STEPS).contains(&keyspace.steps()));
     }
 }

@@ -10,7 +10,7 @@
 //! majority without it. Otherwise it could not vote, not even for the deletes that make room.
 
 use super::context::Context;
-use crate::api::{Cause, Fault};
+use crate::api::{Cause, Fault, FaultReason};
 use crate::causality::ActorExt;
 use crate::cluster::RollbackStatus;
 use crate::hash::PartitionId;
@@ -81,13 +81,23 @@ impl Context<'_> {
 
     /// The fault for a request that a condition has stopped before anything was applied.
     pub(crate) fn refusal(&self, condition: Condition) -> Fault {
-        if condition == Condition::DiskFull {
-            Fault::DiskFull
-        } else if condition == Condition::MemoryFull {
-            Fault::OutOfMemory
-        } else {
-            self.view.unavailable_here(condition.describe())
-        }
+        let why = match condition {
+            Condition::DiskFull => return Fault::DiskFull,
+            Condition::MemoryFull => return Fault::OutOfMemory,
+            Condition::Stalled => {
+                return FaultReason::DiskStalled { node: self.view.own_name() }.into_fault();
+            }
+            Condition::Starting | Condition::NoActor => {
+                "has just started and cannot accept writes yet"
+            }
+            Condition::Rebuilding => "is being rebuilt after data loss",
+            Condition::Outdated => {
+                "runs from an outdated copy of its data directory and must be restarted"
+            }
+            Condition::SuspectClock => "has a wrong clock, and leads no write with a TTL",
+            Condition::Stopping => "is shutting down",
+        };
+        self.view.unavailable_here(why)
     }
 
     /// Starts to time the reads and the newest put, unless earlier ones are still being timed.
@@ -201,12 +211,6 @@ impl Context<'_> {
     pub(crate) fn is_needed_for(&self, quorum: Quorum<'_>) -> bool {
         !quorum.is_met(|node| !self.view.is_me(node) && self.view.reaches(node))
     }
-}
-
-/// Whether a replica has refused only because its disk is slow, so that it may soon accept.
-pub(crate) fn is_stall(fault: &Fault) -> bool {
-    let stalled = Condition::Stalled.describe();
-    matches!(fault, Fault::Unavailable { detail, .. } if detail.contains(stalled))
 }
 
 #[cfg(test)]

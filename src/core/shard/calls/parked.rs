@@ -277,7 +277,7 @@ pub(crate) fn refuse_message(cx: &mut Context<'_>, from: NodeId, message: &Messa
         Message::PageReply { call, items, known, next: None, refusal: Some(why) }
     };
     let answer = match *message.unfenced().1 {
-        Message::Forward { call, .. } => {
+        Message::Forward { call, .. } | Message::Broadcast { call, .. } => {
             let reply = Box::new(Reply::Fault(cx.view.fault_of(why)));
             Message::ForwardReply { call, reply }
         }

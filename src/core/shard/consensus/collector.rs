@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use super::client::routing;
-use super::commands::{OWNERS_MAX, Swept, has_checked};
+use super::commands::{OWNERS_MAX, has_checked};
+use crate::api::internal::Swept;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;

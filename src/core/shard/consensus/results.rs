@@ -287,9 +287,7 @@ impl<'a> RoundResults<'a> {
     /// The reply that a write gets without being evaluated, because of its id.
     pub(super) fn replay(&self, job: &Job) -> Option<Reply> {
         let mut reply = self.stored_reply(job)?;
-        if job.task.command().is_some_and(legacy::has_result) {
-            legacy::decode_result(&mut reply);
-        }
+        legacy::decode_log_reply(&job.task, &mut reply);
         Some(reply)
     }
 

@@ -223,7 +223,7 @@ impl Features {
 
     fn on_peer(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
         let Some(message) = self.ring.pass_fence(cx, from, message) else { return };
-        if let Message::Forward { call, .. } = &message
+        if let Message::Forward { call, .. } | Message::Broadcast { call, .. } = &message
             && !self.forwards.is_news(from, *call)
         {
             sometimes!("a repeated forward was ignored");
@@ -243,6 +243,7 @@ impl Features {
             Message::Forward { call, partition, request } => {
                 self.on_forward(cx, from, call, partition, request);
             }
+            Message::Broadcast { call, request, .. } => self.on_broadcast(cx, from, call, &request),
             Message::Replicate { .. } => serve::on_replicate(cx, from, message),
             Message::Read { .. } => serve::on_read(cx, from, message),
             Message::ForwardReply { call, reply }

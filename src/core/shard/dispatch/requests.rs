@@ -4,7 +4,7 @@ use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{
-    Capability, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
+    Broadcast, Capability, Changes, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
     functions_bucket,
 };
 use crate::causality::NodeId;
@@ -145,33 +145,38 @@ impl Features {
             op if ConvergentWrite::of(op).is_some() => {
                 lead_forwarded(cx, origin, partition, &mut request)
             }
-            _ if let Some(asked) = cut::asked(&request) => {
-                cut::begin(cx, (&mut self.consensus, &mut self.redis), origin, asked)
-                    .map(|()| Admission::Done)
-            }
-            Op::Conditional(command) if let Command::Broadcast(broadcast) = &**command => {
-                let (redis, left_ms) = (&mut self.redis, request.left_ms);
-                if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
-                    let shard = (&mut self.consensus, &self.evictor, redis.shards);
-                    let mut sums = census::answer(cx, shard, (bucket, epoch));
-                    conversion::amend_census(
-                        cx,
-                        (&self.batch_logs, &self.hints),
-                        bucket,
-                        &mut sums,
-                    );
-                    BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
-                } else {
-                    BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
-                }
-                .map(|()| Admission::Done)
-            }
             Op::Batch { .. } => {
                 batch::on_forward(cx, origin, (*request).clone()).map(|()| Admission::Done)
             }
             _ => Err(Fault::BadRequest { text: String::from("only writes are forwarded") }),
         };
         write::park_or_fail(cx, origin, partition, request, admission);
+    }
+
+    /// Answers a broadcast that another shard has sent or passed on.
+    pub(crate) fn on_broadcast(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        call: CallId,
+        request: &Request,
+    ) {
+        let broadcast = Broadcast::of(&request.op).expect("only a broadcast becomes this message");
+        let origin = Origin::Peer { node: from, call };
+        let (redis, left_ms) = (&mut self.redis, request.left_ms);
+        let begun = if let Some(asked) = cut::asked(request) {
+            cut::begin(cx, (&mut self.consensus, redis), origin, asked)
+        } else if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
+            let shard = (&mut self.consensus, &self.evictor, redis.shards);
+            let mut sums = census::answer(cx, shard, (bucket, epoch));
+            conversion::amend_census(cx, (&self.batch_logs, &self.hints), bucket, &mut sums);
+            BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
+        } else {
+            BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
+        };
+        if let Err(fault) = begun {
+            cx.fail(origin, fault);
+        }
     }
 }
 

@@ -83,7 +83,7 @@ impl ChangesMessage {
             }
             Envelope::Answer { call, .. } | Envelope::Wake { call } => Route::Shard(call.shard()),
             Envelope::Repair(id, _) => Route::Partition(*id),
-            Envelope::Keep(shard) => Route::Partition(PartitionId(shard.unwrap_or_default().0)),
+            Envelope::Keep(shard) => Route::of_request_to(shard.unwrap_or_default()),
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::ShardId;
 use super::message::{CallId, Route};
 use crate::causality::Dots;
-use crate::hash::{HashedKey, Key, PartitionId};
+use crate::hash::{HashedKey, Key};
 
 /// A request to confirm versions, or its response. Sent from feature level 4 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,8 +16,8 @@ pub struct Confirmation {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// A request, routed to the shard that owns this partition.
-    Ask(PartitionId, Vec<Versions>),
+    /// A request for the shard that is expected to own these keys.
+    Ask(ShardId, Vec<Versions>),
     /// Whether the replica has the same versions of each key, and how many shards its node has.
     Answer(Vec<bool>, u16),
 }
@@ -27,7 +28,7 @@ pub(crate) struct Versions(#[serde(with = "HashedKey")] pub(crate) Key, pub(crat
 impl Confirmation {
     pub(crate) fn route(&self) -> Route {
         match self.body {
-            Body::Ask(partition, _) => Route::Partition(partition),
+            Body::Ask(shard, _) => Route::of_request_to(shard),
             Body::Answer(..) => Route::Shard(self.call.shard()),
         }
     }

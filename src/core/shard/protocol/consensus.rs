@@ -12,7 +12,6 @@ use crate::api::{Command, Fault, Lag, Read, Reply, RequestId};
 use crate::causality::{Actor, Dot, Dots, NodeId, Object, PartitionClock, RoundId, VersionVector};
 use crate::hash::{Fingerprint, HashedKey, Key, PartitionId, Token};
 use crate::redis::Arguments;
-use crate::redis::eval::relocation;
 
 /// A Paxos ballot. Ballots are ordered field by field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -440,7 +439,7 @@ impl Task {
     /// disk.
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
-            || matches!(self, Self::Run(Command::Transaction(it)) if relocation::of(it).is_some())
+            || matches!(self, Self::Run(Command::Transaction(it)) if it.relocation().is_some())
     }
 
     pub(crate) fn command(&self) -> Option<&Command> {

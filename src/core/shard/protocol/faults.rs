@@ -22,14 +22,6 @@ pub(crate) fn unavailable(needed: usize, answered: usize, problems: &[String]) -
     Fault::Unavailable { needed: byte(needed), answered: byte(answered), detail }
 }
 
-/// Builds the fault for a request that has waited too long for a locked or reserved key.
-pub(crate) fn key_in_use() -> Fault {
-    let detail = String::from(
-        "a key is in use by unfinished transactions across partitions; nothing was applied; retry",
-    );
-    Fault::Unavailable { needed: 1, answered: 0, detail }
-}
-
 /// Builds the fault for load shedding.
 pub(crate) fn overloaded(what: &str) -> Fault {
     Fault::Overloaded { what: String::from(what), retry_after_ms: RETRY_AFTER_MS }
@@ -40,12 +32,14 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
-        Nack::Rebuilding => "is starting or being rebuilt after data loss",
+        Nack::Rebuilding | Nack::CorruptRecord | Nack::ClockUncertain => {
+            "is starting or being rebuilt after data loss"
+        }
         Nack::NotOwner => "is not a replica of the key in its layout",
         Nack::Expired => "received the request after its deadline",
         Nack::Stopping => "is shutting down",
         Nack::HintsFull => "has reached its hint limit",
-        Nack::Done => "has seen an earlier attempt",
+        Nack::AlreadyApplied | Nack::Locked => "has seen an earlier attempt",
     }
 }
 

@@ -15,7 +15,7 @@ use super::survey::SurveyMessage;
 use super::tracking::TrackingMessage;
 use super::{ChunkRequest, ShardId, Stamp};
 use crate::api::{
-    Attempt, BatchKind, Cause, Command, Fault, Holding, Item, Op, Reply, Request, RequestId, Scan,
+    Attempt, BatchKind, Broadcast, Cause, Fault, Holding, Item, Reply, Request, RequestId, Scan,
 };
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -54,7 +54,16 @@ pub enum Message {
         /// The request, with its remaining timeout and its id set.
         request: Box<Request>,
     },
-    /// The response to `Forward`.
+    /// Asks a shard to answer some notices, and to pass them on within their scope.
+    Broadcast {
+        /// The call id for the response.
+        call: CallId,
+        /// The receiver, modulo the number of shards of its node.
+        shard: ShardId,
+        /// A [`Broadcast`], with its remaining timeout.
+        request: Box<Request>,
+    },
+    /// The response to `Forward` or `Broadcast`.
     ForwardReply {
         /// The call id of the request.
         call: CallId,
@@ -384,7 +393,7 @@ pub enum PageOf {
 }
 
 /// A replica's answer to a read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadAnswer {
     /// The filled object. Without siblings, the key is absent here, and the context says which
     /// versions are known to be gone.
@@ -421,8 +430,8 @@ pub enum Recollection {
     Unsure,
 }
 
-/// The reason why a replica refused a request. Nothing was changed there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The reason why a replica refused a request. Nothing was changed there, except with `Locked`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nack {
     /// Too much work is in flight.
     Overloaded,
@@ -439,7 +448,15 @@ pub enum Nack {
     /// The node has reached its limit on hints.
     HintsFull,
     /// The replica has already applied the write for which this read was made.
-    Done,
+    AlreadyApplied,
+    /// The write is durable, but its key is locked. An acknowledgement follows when the key is
+    /// unlocked. Sent from feature level 5 on.
+    Locked,
+    /// The replica is healthy, but a record that the request needs is corrupt. If another node
+    /// refuses a page for this reason, it arrives as `Rebuilding`.
+    CorruptRecord,
+    /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
+    ClockUncertain,
 }
 
 /// The work that a batch does once its keys are locked.
@@ -531,7 +548,9 @@ impl Message {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
     pub fn left_ms(&self) -> Option<u32> {
         match self {
-            Self::Forward { request, .. } => Some(request.left_ms),
+            Self::Forward { request, .. } | Self::Broadcast { request, .. } => {
+                Some(request.left_ms)
+            }
             Self::Settled(message) => message.left_ms(),
             Self::Chunks(request) => Some(request.left_ms),
             Self::Replicate { left_ms, .. }
@@ -548,7 +567,9 @@ impl Message {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others carry no timeout")]
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
-            Self::Forward { request, .. } => request.left_ms = left,
+            Self::Forward { request, .. } | Self::Broadcast { request, .. } => {
+                request.left_ms = left
+            }
             Self::Settled(message) => message.set_left_ms(left),
             Self::Chunks(request) => request.left_ms = left,
             Self::Replicate { left_ms, .. }
@@ -564,9 +585,8 @@ impl Message {
     /// Whether this is a broadcast with messages for subscribers.
     #[inline]
     pub fn is_publication(&self) -> bool {
-        let Self::Forward { request, .. } = self.unfenced().1 else { return false };
-        let Op::Conditional(command) = &request.op else { return false };
-        matches!(&**command, Command::Broadcast(broadcast) if broadcast.has_messages())
+        let Self::Broadcast { request, .. } = self.unfenced().1 else { return false };
+        Broadcast::of(&request.op).is_some_and(Broadcast::has_messages)
     }
 
     /// The message's destination within the receiving node.
@@ -589,6 +609,7 @@ impl Message {
             | Self::Hold { partition, .. }
             | Self::Apply { partition, .. }
             | Self::Release { partition, .. } => Route::Partition(*partition),
+            Self::Broadcast { shard, .. } => Route::of_request_to(*shard),
             Self::Consensus(envelope) => envelope.route(),
             Self::ForwardReply { call, .. }
             | Self::ReplicateAck { call, .. }
@@ -612,17 +633,6 @@ impl Message {
             Self::Relay(relay) => Route::Partition(relay.partition),
         }
     }
-}
-
-/// The released enum cannot grow, so these reasons travel as other ones.
-impl Nack {
-    /// The replica is healthy, but a record that the request needs is corrupt.
-    pub(crate) const CORRUPT_RECORD: Self = Self::Rebuilding;
-    /// Within a node: the pre-read of a batch failed, and its timestamp may be too early.
-    pub(crate) const CLOCK_UNCERTAIN: Self = Self::Rebuilding;
-    /// The write is durable, but its key is locked. An acknowledgement follows when the key is
-    /// unlocked. Sent from feature level 5 on.
-    pub(crate) const LOCKED: Self = Self::Done;
 }
 
 impl CallId {

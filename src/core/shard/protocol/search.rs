@@ -32,8 +32,8 @@ impl SearchMessage {
 
     pub(crate) fn route(&self) -> Route {
         match &self.0 {
-            // Any shard will do, and a partition number names one on a node of any size.
-            Envelope::Request { call, .. } => Route::Partition(PartitionId(call.shard().0)),
+            // Any shard will do, and this choice spreads the requests.
+            Envelope::Request { call, .. } => Route::of_request_to(call.shard()),
             Envelope::Answer { call, .. } => Route::Shard(call.shard()),
             Envelope::Relay { asker, .. } => Route::Shard(ShardId(asker.via)),
             Envelope::Page(request) => Route::Partition(request.partition),

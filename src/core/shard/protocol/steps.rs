@@ -5,12 +5,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::consensus::Registration;
-use super::encode;
-use crate::api::collection::Kind;
-use crate::api::collection::paged::{PageId, PageRecords, PageWrites};
-use crate::api::transaction::Arrival;
-use crate::api::{Fault, Page, Read, Reply, RequestId};
-use crate::causality::{Actor, Dot};
+use crate::api::RequestId;
+use crate::api::collection::paged::{PageId, PageWrites};
+pub(crate) use crate::api::internal::{
+    AttemptId, Fetched, KeyValue, Permit, Resolution, StepReply, Version,
+};
+use crate::causality::Actor;
 use crate::hash::{Key, PartitionId, Token};
 use crate::redis::notifications::KeyEvent;
 
@@ -28,15 +28,6 @@ pub(crate) struct Step {
     /// How long others wait for the coordinator's next step, in milliseconds.
     pub(crate) patience_ms: u32,
     pub(crate) action: Action,
-}
-
-/// Names one attempt at a transaction. The next attempt begins only when this one cannot commit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct AttemptId {
-    /// When the transaction began, with a random serial. The older one wins a conflict.
-    pub(crate) age: Arrival,
-    /// Counts from 0.
-    pub(crate) number: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,13 +61,6 @@ pub(crate) enum Wanted {
     Reads,
 }
 
-/// The versions of a key, in the form of `watched_versions`.
-pub(crate) type Version = Vec<Dot>;
-
-/// Lets one attempt prepare or commit at the leader that gave it out, until the attempt ends there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Permit(pub(crate) u64);
-
 /// The log that decides a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Home {
@@ -107,24 +91,6 @@ pub(crate) enum Change {
     Store { value: KeyValue, keeps_value: bool },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeyValue {
-    pub(crate) kind: Kind,
-    pub(crate) payload: Bytes,
-    /// The expiry time; 0 means never.
-    pub(crate) expiry_ms: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Resolution {
-    Commit,
-    Abort,
-    /// Aborts, but keeps the reservation for the next attempt.
-    Retry,
-    /// Aborts, and records that other partitions may have committed.
-    Lost,
-}
-
 /// Identifies the stored result of a request (`consensus::request_name`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestName {
@@ -134,37 +100,6 @@ pub(crate) struct RequestName {
     pub(crate) fingerprint: u64,
     /// Whether the client has sent the request before.
     pub(crate) is_retry: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum StepReply {
-    Fetched(Fetched),
-    /// A read still waits for other transactions. It keeps its place if it is sent again. The
-    /// reply names the oldest intent on its keys.
-    Queued(Option<AttemptId>),
-    /// The step has succeeded, with the dots of the keys that it wrote.
-    Done(Vec<(PartitionId, Dot)>),
-    /// The attempt must be aborted, and another one may succeed.
-    Conflict,
-    /// A watched key has changed. The attempt must be aborted.
-    WatchFailed,
-    /// The client gets this reply, because of its request id. The attempt must be aborted.
-    FirstResult(Box<Reply>),
-    /// The decision, and after a commit the other partitions. A forgotten commit reads as an abort.
-    Decided(Resolution, Vec<PartitionId>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Fetched {
-    pub(crate) permit: Permit,
-    /// The actor of the log.
-    pub(crate) log: Actor,
-    /// The leader's clock.
-    pub(crate) unix_ms: u64,
-    /// One for each key, or for the first ones if their values are long.
-    pub(crate) keys: Vec<(Version, Option<KeyValue>)>,
-    pub(crate) pages: PageRecords,
-    pub(crate) reads: Vec<Read>,
 }
 
 impl Step {
@@ -201,32 +136,4 @@ impl Part {
         };
         self.pages.bytes() + self.uses.iter().map(bytes).sum::<usize>()
     }
-}
-
-impl StepReply {
-    pub(crate) fn into_reply(self) -> Reply {
-        Reply::Unchanged { existed: false, shown: Some(encode(&self)) }
-    }
-
-    pub(crate) fn from_reply(reply: Reply) -> Result<Self, Fault> {
-        if let Reply::Fault(fault) = reply {
-            return Err(fault);
-        }
-        let bytes = if let Reply::Unchanged { shown, .. } = reply { shown } else { None };
-        bytes.and_then(|it| postcard::from_bytes(&it).ok()).ok_or_else(|| Fault::OutcomeUnknown {
-            request_id: RequestId(0),
-            detail: String::from("the answer of a partition's leader cannot be read"),
-        })
-    }
-}
-
-/// A leader's reply to a script that needs keys of other partitions. It lists all known keys.
-pub(crate) fn spanning_reply(keys: impl Iterator<Item = Key>) -> Reply {
-    Reply::Page(Page { items: keys.map(|key| (key, None)).collect(), next: Token(0) })
-}
-
-/// The keys, if the reply to a transaction is a [`spanning_reply`].
-pub(crate) fn spanning_keys(reply: &Reply) -> Option<Vec<Key>> {
-    let Reply::Page(page) = reply else { return None };
-    Some(page.items.iter().map(|(key, _)| key.clone()).collect())
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::ShardId;
 use super::message::{CallId, Message, Route};
 use crate::causality::PartitionClock;
 use crate::hash::{BucketId, PartitionId};
@@ -58,7 +59,7 @@ pub(crate) enum Finding {
 impl SurveyMessage {
     pub(crate) fn route(&self) -> Route {
         match self.body {
-            Body::Ask { shard, .. } => Route::Partition(PartitionId(shard)),
+            Body::Ask { shard, .. } => Route::of_request_to(ShardId(shard)),
             Body::Answer { .. } => Route::Shard(self.call.shard()),
         }
     }

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Message, Route};
-use crate::hash::{PartitionId, Token};
+use super::{Message, Route, ShardId};
+use crate::hash::Token;
 use crate::redis::tracking::{KeyChange, Prefixes};
 
 /// A message between a listener and a reporter. Sent from feature level 5 on.
@@ -50,9 +50,8 @@ pub(crate) struct Report {
 }
 
 impl TrackingMessage {
-    /// Partition p belongs to shard p mod S, so the partition s stands for the shard s.
     pub(crate) fn route(&self) -> Route {
-        Route::Partition(PartitionId(self.to_shard))
+        Route::of_request_to(ShardId(self.to_shard))
     }
 }
 

@@ -89,19 +89,3 @@ impl Duty {
         Rule { forbidden_by, avoided_when }
     }
 }
-
-impl Condition {
-    /// A phrase to follow the node's name in a refusal.
-    pub(crate) fn describe(self) -> &'static str {
-        match self {
-            Starting | NoActor => "has just started and cannot accept writes yet",
-            Rebuilding => "is being rebuilt after data loss",
-            Outdated => "runs from an outdated copy of its data directory and must be restarted",
-            DiskFull => "has a full disk",
-            MemoryFull => "is out of memory",
-            Stalled => "has a disk that does not respond",
-            SuspectClock => "has a wrong clock, and leads no write with a TTL",
-            Stopping => "is shutting down",
-        }
-    }
-}

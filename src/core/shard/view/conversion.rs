@@ -1,9 +1,8 @@
 //! What is refused while a bucket is converted to or from a single partition.
 
 use crate::api::conversion::Stage;
-use crate::api::{Attempt, Command, Fault, Op, Request};
+use crate::api::{Attempt, Command, Fault, Op, Request, Subcode};
 use crate::cluster::Layout;
-use crate::redis::eval::relocation;
 
 /// Refuses the request of a client during a conversion, and a retry across one.
 #[inline]
@@ -35,7 +34,7 @@ pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fa
 #[inline]
 pub(crate) fn check_command(layout: &Layout, command: &Command) -> Option<Result<(), Fault>> {
     if let Command::Transaction(transaction) = command {
-        let (epoch, _) = relocation::of(transaction)?;
+        let (epoch, _) = transaction.relocation()?;
         let is_current =
             layout.conversion(transaction.bucket.id()).is_some_and(|it| it.epoch == epoch);
         return Some(if is_current { Ok(()) } else { Err(paused()) });
@@ -46,6 +45,7 @@ pub(crate) fn check_command(layout: &Layout, command: &Command) -> Option<Result
 }
 
 fn paused() -> Fault {
-    let detail = String::from("the bucket is being converted; nothing was applied; retry later");
+    let detail =
+        format!("the bucket {}; nothing was applied; retry later", Subcode::BucketConverting);
     Fault::Unavailable { needed: 1, answered: 0, detail }
 }

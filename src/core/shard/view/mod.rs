@@ -121,6 +121,11 @@ impl ShardView {
         role.map_or_else(|| node.to_string(), |role| role.name.clone())
     }
 
+    /// This node's display name; empty before the first view.
+    pub(crate) fn own_name(&self) -> String {
+        self.me().map_or_else(String::new, |me| self.name(me))
+    }
+
     /// Says that a node is unreachable, for error messages.
     pub(crate) fn unreachable(&self, node: NodeId) -> String {
         format!("{} cannot be reached", self.name(node))
@@ -133,15 +138,18 @@ impl ShardView {
             Nack::DiskFull | Nack::HintsFull => Fault::DiskFull,
             Nack::Expired => Fault::TimedOut,
             Nack::Stopping => Fault::ShuttingDown,
-            Nack::Rebuilding | Nack::NotOwner | Nack::Done => {
-                self.unavailable_here(describe_refusal(why))
-            }
+            Nack::Rebuilding
+            | Nack::CorruptRecord
+            | Nack::ClockUncertain
+            | Nack::NotOwner
+            | Nack::AlreadyApplied
+            | Nack::Locked => self.unavailable_here(describe_refusal(why)),
         }
     }
 
     /// The fault for a request that this node cannot serve now. Nothing was changed.
     pub(crate) fn unavailable_here(&self, why: &str) -> Fault {
-        let name = self.me().map_or_else(String::new, |me| self.name(me));
+        let name = self.own_name();
         Fault::Unavailable {
             needed: 1,
             answered: 0,

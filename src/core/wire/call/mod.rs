@@ -707,6 +707,7 @@ fn hide_expired(reply: &mut Reply, unix_ms: u64) {
         | Reply::Degraded(_)
         | Reply::BatchWritten { .. }
         | Reply::Count(_)
+        | Reply::Internal(_)
         | Reply::Explained(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }
@@ -832,6 +833,7 @@ impl Walk {
             | Reply::Degraded(_)
             | Reply::BatchWritten { .. }
             | Reply::Count(_)
+            | Reply::Internal(_)
             | Reply::Explained(_)
             | Reply::Searched(_)
             | Reply::Verified(_)
@@ -911,6 +913,7 @@ pub fn reply_bytes(reply: &Reply) -> usize {
         Reply::Unchanged { shown, .. } => shown.as_ref().map_or(0, Bytes::len),
         Reply::BatchWritten { .. }
         | Reply::Count(_)
+        | Reply::Internal(_)
         | Reply::Explained(_)
         | Reply::Verified(_)
         | Reply::Defined { .. }

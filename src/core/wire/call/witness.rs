@@ -68,6 +68,7 @@ fn record_one(session: &mut SessionToken, (place, sent): &Asked, reply: &Reply, 
         | Reply::Degraded(_)
         | Reply::Page(_)
         | Reply::Count(_)
+        | Reply::Internal(_)
         | Reply::Explained(_)
         | Reply::Conflicts(_)
         | Reply::Outcome(_)

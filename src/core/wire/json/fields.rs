@@ -182,6 +182,16 @@ const FIELDS: [(Field, &str); 74] = [
 pub(super) struct Fields<'a>([Option<&'a RawValue>; FIELDS.len()]);
 
 impl<'a> Fields<'a> {
+    /// Parses a JSON object. `malformed` gives the fault for any other text.
+    #[inline]
+    pub(super) fn parse(text: &'a str, malformed: impl FnOnce() -> Fault) -> Result<Self, Fault> {
+        serde_json::from_str(text).map_err(|error| {
+            // Values stay unparsed, so a duplicate is the only data error within an object.
+            let has_duplicate = error.is_data() && text.trim_start().starts_with('{');
+            if has_duplicate { bad(TWICE.to_owned()) } else { malformed() }
+        })
+    }
+
     /// The raw text of a field; `null` counts as missing.
     pub(super) fn raw(&self, field: Field) -> Option<&'a str> {
         let slot = FIELDS.iter().position(|(known, _)| *known == field)?;
@@ -348,8 +358,7 @@ impl<'de> Deserialize<'de> for Text<'de> {
     }
 }
 
-/// The error that [`Fields`] gives for a duplicate field; the parser matches on this text.
-pub(super) const TWICE: &str = "a field appears twice";
+const TWICE: &str = "a field appears twice";
 
 impl<'de> Deserialize<'de> for Fields<'de> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -463,6 +463,7 @@ impl Writer<'_> {
                 | Reply::Degraded(_)
                 | Reply::Evaluated { .. }
                 | Reply::Count(_)
+                | Reply::Internal(_)
                 | Reply::Explained(_)
                 | Reply::Searched(_)
                 | Reply::Verified(_)

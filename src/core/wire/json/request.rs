@@ -183,13 +183,7 @@ pub(super) fn invalid_json() -> Fault {
 
 fn fields_of(line: &Bytes) -> Result<Fields<'_>, Fault> {
     let text = std::str::from_utf8(line).map_err(|_not_utf8| invalid_json())?;
-    let fields = serde_json::from_str(text).map_err(|error| {
-        if error.to_string().contains(fields::TWICE) {
-            bad(fields::TWICE.to_string())
-        } else {
-            invalid_json()
-        }
-    })?;
+    let fields = Fields::parse(text, invalid_json)?;
     if text::is_deeper(text, JSON_DEPTH_MAX) {
         return Err(bad(format!("the request is nested deeper than {JSON_DEPTH_MAX} levels")));
     }
@@ -419,13 +413,7 @@ impl<'a> Parser<'a> {
     /// Parses one item of a bulk write; `expiry` applies unless the item has its own TTL.
     fn item(&self, raw: &str, expiry: Expiry) -> Result<Item, Fault> {
         let missing = || bad("Missing key or value".to_string());
-        let item: Fields<'_> = serde_json::from_str(raw).map_err(|error| {
-            if error.to_string().contains(fields::TWICE) {
-                bad(fields::TWICE.to_string())
-            } else {
-                missing()
-            }
-        })?;
+        let item = Fields::parse(raw, missing)?;
         conditional::refuse_on_item(&item)?;
         collection::refuse_on_item(&item)?;
         let key = item.raw(Field::Key).ok_or_else(missing)?;

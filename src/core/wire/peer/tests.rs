@@ -19,9 +19,9 @@ use crate::causality::{Actor, Dot, Entry, NodeId, Object, PartitionClock, Versio
 use crate::cluster::message::Ballot;
 use crate::cluster::{ClusterId, Hello, Layout, Role, node_id};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::legacy::{Message, Reply, Request};
+use crate::legacy::{Message, Nack, ReadAnswer, Reply, Request};
 use crate::shard::Stamp;
-use crate::shard::message::{CallId, HoldWork, Nack, PageOf, ReadAnswer, ReplicaItem, Witness};
+use crate::shard::message::{CallId, HoldWork, PageOf, ReplicaItem, Witness};
 use crate::time::Hlc;
 
 fn encoded(frame: &Frame) -> BytesMut {

@@ -28,9 +28,9 @@ use crate::api::{
 };
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::legacy::{Message, Reply, Request};
+use crate::legacy::{Message, Nack, ReadAnswer, Reply, Request};
 use crate::shard::Stamp;
-use crate::shard::message::{CallId, Nack, ReadAnswer, ReplicaItem};
+use crate::shard::message::{CallId, ReplicaItem};
 use crate::time::Hlc;
 
 const ENTRY_EXPIRY: u8 = 1;

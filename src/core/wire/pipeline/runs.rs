@@ -36,7 +36,7 @@ use super::locks::Chain;
 use super::reads::Grouping;
 use super::{Entry, Pipeline, behind_unknown_write};
 use crate::api::transaction::Impact;
-use crate::api::{Command, Fault, Op, Outcome, Rejection, Reply, Request, Written};
+use crate::api::{Command, Fault, FaultReason, Op, Outcome, Rejection, Reply, Request, Written};
 use crate::causality::Dot;
 use crate::cluster::View;
 use crate::hash::PartitionId;
@@ -44,7 +44,7 @@ use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::transaction::Builder;
-use crate::redis::{Evaluated, Value, run_too_long};
+use crate::redis::{Evaluated, Value};
 use crate::wire::call::reply_bytes;
 use crate::wire::call::sharing::{Role, Share, Target, versioned_reply};
 
@@ -259,7 +259,8 @@ impl Pipeline {
                 | Fault::BatchTooLarge { .. }
                 | Fault::ValueTooLarge { .. }
         );
-        let (commands_max, is_too_long) = (run.len() / SHRINKING, *fault == run_too_long());
+        let commands_max = run.len() / SHRINKING;
+        let is_too_long = FaultReason::of(fault) == Some(FaultReason::RunTooLong);
         if is_too_long {
             self.script_limit = ScriptLimit::below(run);
         }

@@ -8,7 +8,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::api::{Consistency, RequestId};
+use crate::api::{Consistency, FaultReason, RequestId};
 use crate::cluster::{ClusterId, Layout, Phase, Recall, Role};
 use crate::hash::Key;
 use crate::redis::{Evaluated, Value};
@@ -135,7 +135,7 @@ fn scripts_that_took_too_long_together_go_on_in_shorter_runs() {
     for length in [16, 4] {
         assert_eq!(driver.running(), [1]);
         assert_eq!(driver.pipeline.runs[&1].len(), length);
-        driver.end(1, &crate::redis::run_too_long());
+        driver.end(1, &FaultReason::RunTooLong.into_fault());
     }
     assert_eq!(driver.running(), [1]);
     assert!(driver.pipeline.runs.is_empty());

@@ -98,6 +98,7 @@ impl PendingCalls {
             | Message::Content(_)
             | Message::Survey(_)
             | Message::Tracking(_)
+            | Message::Broadcast { .. }
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }
@@ -139,8 +140,9 @@ impl PendingCalls {
             }
             Message::Hint { partition, item, .. } => vec![knows(partition, *item)],
             Message::ReplicateAck { call, refusal } => match self.0.remove(&(to, call)) {
-                // `Done` says that the write is stored under the lock of a transaction.
-                Some(Question::Replicate(events)) if matches!(refusal, None | Some(Nack::Done)) => {
+                Some(Question::Replicate(events))
+                    if matches!(refusal, None | Some(Nack::Locked)) =>
+                {
                     vec![Statement::Durable(events)]
                 }
                 Some(Question::Hint(partition, key, dots)) if refusal.is_none() => {
@@ -200,6 +202,7 @@ impl PendingCalls {
             | Message::Content(_)
             | Message::Survey(_)
             | Message::Tracking(_)
+            | Message::Broadcast { .. }
             | Message::Chunks(_)
             | Message::Relay(_)
             | Message::AskDigests { .. }

@@ -1,6 +1,7 @@
 //! Reads RESP2 and RESP3 replies as JSON values. An error becomes `{"error": TEXT}`, and a map the
 //! flat array that it is in RESP2.
 
+use peerage_core::api::Subcode;
 use peerage_core::wire::commands;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -113,7 +114,7 @@ pub(crate) fn unsupported(words: &Words, reply: Option<&Value>) -> Option<String
         return Some(name());
     };
     let text = reply?["error"].as_str()?;
-    (text.contains("not supported") || text.contains("unknown subcommand")).then(|| {
+    Subcode::NotSupported.is_in(text).then(|| {
         if command.subcommands.is_empty() || words.len() == 1 {
             name()
         } else {

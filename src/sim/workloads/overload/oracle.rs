@@ -9,6 +9,7 @@
 //! Some clients repeat a write that has succeeded. If it returns old values, the repeat ends as
 //! unknown on an idle cluster too. Nodes never repeat such a write themselves.
 
+use peerage_core::api::Subcode;
 use peerage_core::limits::WRITE_TIMEOUT_MS;
 
 use crate::clients::io::Io;
@@ -33,7 +34,7 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
     let is_unknown =
         |line: &&str| line.starts_with("-UNKNOWN") || line.contains(r#""code":"outcome_unknown""#);
     for line in text.lines().filter(is_unknown) {
-        if io.env.books.excuses(REPEATED, line.contains("an earlier attempt was applied, and")) {
+        if io.env.books.excuses(REPEATED, Subcode::ResultForgotten.is_in(line)) {
             continue;
         }
         io.truth.sample_health(io.env, io.hosts);

@@ -25,7 +25,7 @@ use super::stalls::Stalls;
 use super::timers::{Alarm, Timers};
 use crate::api::deadline::Deadline;
 use crate::api::size::Size;
-use crate::api::{Capability, Fault, Rejection, Reply};
+use crate::api::{Capability, Fault, InternalReply, Rejection, Reply};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::legacy;
@@ -205,8 +205,9 @@ impl Submission {
         let (now, quorums) = (cx.now.mono, self.quorums(cx.view));
         let is_nudge = matches!(self.continuation, Continuation::Nudged(..));
         let quorum = if is_nudge { Quorum::one } else { Quorum::majority }(quorums.current);
-        if let Err(fault) = quorum.check_reachable(cx.view) {
-            return self.on_refusal(cx, client, without_level_advice(fault));
+        if !quorum.is_reachable(cx.view) {
+            let fault = too_few_voters(cx.view, quorums.current, quorum.size());
+            return self.on_refusal(cx, client, fault);
         }
         let node = self.choose(cx, client, &quorums);
         let left_ms = self.deadline.left_ms(now);
@@ -295,8 +296,8 @@ impl Submission {
         }
         // Likewise, only a retry of a commit looks for the result of a forgotten decision.
         if self.job.task.step().is_some_and(|it| matches!(it.action, Action::Commit { .. })) {
-            let reply = StepReply::from_reply(reply.clone());
-            return !matches!(reply, Ok(StepReply::Conflict | StepReply::WatchFailed));
+            let Reply::Internal(InternalReply::Step(reply)) = reply else { return true };
+            return !matches!(**reply, StepReply::Conflict | StepReply::WatchFailed);
         }
         !self.job.has_node_id() || reply.has_written()
     }
@@ -353,12 +354,10 @@ impl Submission {
         }
         let is_latest = asked.0 + 1 == self.attempts;
         match result {
-            Done::Reply(reply) if !self.is_final(asked.0, &reply) && self.may_be_applied() => {
-                client.wait(self);
-            }
             Done::Reply(mut reply) => {
-                if self.job.task.command().is_some_and(legacy::has_result) {
-                    legacy::decode_result(&mut reply);
+                legacy::decode_log_reply(&self.job.task, &mut reply);
+                if !self.is_final(asked.0, &reply) && self.may_be_applied() {
+                    return client.wait(self);
                 }
                 absent::complete_reply(&mut reply, &self.job.task, cx.view, self.partition);
                 client.set_leader(self.partition, asked.1);
@@ -536,12 +535,15 @@ fn not_primary(view: &ShardView, node: NodeId) -> Fault {
     Rejection::NotPrimary { primary: view.name(node), client_addr }.into()
 }
 
-/// A lower consistency level does not help a request that needs the log.
-fn without_level_advice(mut fault: Fault) -> Fault {
-    if let Fault::Unavailable { detail, .. } = &mut fault
-        && let Some((problems, _)) = detail.split_once("; ")
-    {
-        *detail = format!("{problems}; this request needs a majority; nothing was applied");
+/// Unlike the refusal of a plain request, this one does not suggest a lower consistency level.
+fn too_few_voters(view: &ShardView, voters: &[NodeId], needed: usize) -> Fault {
+    let unreachable = voters.iter().filter(|&&node| !view.reaches(node));
+    let problems: Vec<String> = unreachable.map(|&node| view.unreachable(node)).collect();
+    let detail =
+        format!("{}; this request needs a majority; nothing was applied", problems.join(", "));
+    Fault::Unavailable {
+        needed: byte(needed),
+        answered: byte(voters.len() - problems.len()),
+        detail,
     }
-    fault
 }

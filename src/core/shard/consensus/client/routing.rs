@@ -2,7 +2,7 @@
 
 use super::LogClient;
 use crate::api::deadline::Deadline;
-use crate::api::{Fault, Known, Op, Outcome, Reply, Request, Settled};
+use crate::api::{Fault, InternalReply, Known, Op, Outcome, Reply, Request, Settled};
 use crate::hash::PartitionId;
 use crate::limits::PAGE_READ_TIMEOUT_MS;
 use crate::shard::calls::Context;
@@ -10,7 +10,6 @@ use crate::shard::calls::log_requests::{
     Begin, Continuation, Plain, ask_for_outcome, build_job, submit, submit_keyed,
 };
 use crate::shard::consensus::Consensus;
-use crate::shard::consensus::commands::Swept;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
 use crate::shard::protocol::{Origin, Seq, Ticket};
@@ -127,7 +126,10 @@ pub(super) fn finish(
         }
         Continuation::Probed(partition) => client.stalls.on_probe_end(partition, None, cx.now.mono),
         Continuation::Swept(partition) => {
-            client.collector.on_answer(cx, partition, Swept::in_reply(&reply));
+            let Reply::Internal(InternalReply::Swept(swept)) = reply else {
+                return client.collector.on_answer(cx, partition, None);
+            };
+            client.collector.on_answer(cx, partition, Some(swept));
         }
         Continuation::Nudged(partition, number) => {
             client.nudges.on_end(cx, (partition, number), !matches!(reply, Reply::Fault(_)));

@@ -8,11 +8,11 @@
 use bytes::Bytes;
 
 use super::workspace::Workspace;
-use crate::api::Reply;
 use crate::api::collection::paged::{
     Generation, Head, Miss, PageId, PageSource, Paged, Place, StoredPage,
 };
 use crate::api::collection::{Kind, Pair, Tree};
+use crate::api::internal::Swept;
 use crate::causality::Dot;
 use crate::hash::Key;
 use crate::marks::sometimes;
@@ -41,14 +41,6 @@ pub(super) struct Directory<'a> {
     source: &'a mut PageSource<'a>,
     /// The pages that the collector deletes.
     deleted: Vec<PageId>,
-}
-
-/// What became of a [`Sweep`].
-#[derive(Debug)]
-pub(crate) struct Swept {
-    /// Where the next sweep starts; `None` at the end of the directory.
-    pub(crate) next: Option<Bytes>,
-    pub(crate) found_garbage: bool,
 }
 
 impl Directory<'_> {
@@ -210,17 +202,6 @@ pub(crate) fn run_sweep(
         next: if found_garbage { Some(sweep.from.clone()) } else { next },
         found_garbage,
     }))
-}
-
-impl Swept {
-    pub(crate) fn into_reply(self) -> Reply {
-        Reply::Unchanged { existed: self.found_garbage, shown: self.next }
-    }
-
-    pub(crate) fn in_reply(reply: &Reply) -> Option<Self> {
-        let Reply::Unchanged { existed, shown } = reply else { return None };
-        Some(Self { next: shown.clone(), found_garbage: *existed })
-    }
 }
 
 impl Workspace {

@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use super::{Holder, Intents};
 use crate::api::collection::paged::{Head, Miss, pages_for_reader};
-use crate::api::{Fault, Reply};
+use crate::api::{Fault, InternalReply, Reply};
 use crate::causality::{Actor, ActorExt, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
@@ -220,7 +220,7 @@ impl StepRun<'_, '_, '_, '_> {
             reply = self.apply(staged)?;
             // OUTCOME may name any key of the request.
             if let Some(request) = request {
-                self.results.remember_step(request, encode(&Reply::Count(0)));
+                self.results.remember_step(request, encode(&Reply::Internal(InternalReply::Ack)));
             }
         } else if is_commit || resolution == Resolution::Lost {
             self.record_loss(step);

@@ -5,12 +5,12 @@
 
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Command, Op, Reply, Request};
-use crate::hash::{BucketId, PartitionId};
+use crate::hash::BucketId;
 use crate::redis::Evaluated;
 use crate::shard::calls::Context;
 use crate::shard::consensus::Consensus;
 use crate::shard::features::eviction::Evictor;
-use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::protocol::{CallId, Message, Seq, ShardId};
 use crate::shard::replica::{Keys, Partition};
 use crate::shard::replication::batch::BatchOp;
 use crate::shard::replication::holds;
@@ -50,7 +50,7 @@ pub(crate) fn ask(
     let notices = vec![Notice::Census { bucket, epoch }];
     let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
     let request = Box::new(Request { left_ms, ..Request::new(Op::Conditional(Box::new(command))) });
-    cx.send_local(Seq(0), Message::Forward { call, partition: PartitionId(0), request });
+    cx.send_local(Seq(0), Message::Broadcast { call, shard: ShardId(0), request });
 }
 
 /// The answer of one of a node's `shards`.

@@ -19,7 +19,7 @@ use super::census::{self, Census, MEMBER_PATIENCE_MS, RETRY_MS};
 use super::propagation::PropagationOp;
 use crate::api::deadline::Deadline;
 use crate::api::search::{Definition, Step};
-use crate::api::{Fault, Reply};
+use crate::api::{Fault, Reply, Subcode};
 use crate::cluster::Layout;
 use crate::hash::BucketId;
 use crate::marks::sometimes;
@@ -217,10 +217,11 @@ impl PartitioningOp {
     }
 
     fn not_empty(&self, layout: &Layout) -> Fault {
+        let not_empty = Subcode::BucketNotEmpty;
         if self.definition.removes {
             let name = &self.definition.bucket.name;
             let text = format!(
-                "bucket {name} is not empty, so it was not removed; delete its keys first, or run \
+                "bucket {name} {not_empty}, so it was not removed; delete its keys first, or run \
                  `peerage bucket remove {name} --delete-keys`. Keys that have expired count for up \
                  to a minute"
             );
@@ -228,12 +229,16 @@ impl PartitioningOp {
         }
         let switches = self.definition.convergent == Some(!layout.is_convergent(self.bucket()));
         let (policy, advice) = if switches {
-            ("convergent", "export its keys and delete them (FLUSHDB), or use another bucket")
+            (
+                "convergent",
+                "export its keys and delete them (FLUSHDB), or use another bucket".into(),
+            )
         } else {
-            ("single-partition", "`peerage bucket set` and BUCKET_CONVERT move its keys")
+            let command = Subcode::BucketNeedsConversion;
+            ("single-partition", format!("`peerage bucket set` and {command} move its keys"))
         };
         let text = format!(
-            "bucket {} is not empty, and {policy} can be set or removed only while it is; {advice}",
+            "bucket {} {not_empty}, and {policy} can be set or removed only while it is; {advice}",
             self.definition.bucket.name
         );
         Fault::BadBucket { text }

@@ -23,7 +23,7 @@ use crate::limits::TOPIC_LIST_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::redis::{Evaluated, Value, pubsub};
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation, Patience};
-use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::protocol::{Message, Origin, Seq, ShardId};
 use crate::shard::replica::Table;
 use crate::time::Mono;
 
@@ -229,7 +229,6 @@ impl BroadcastOp {
         answer: impl FnOnce(&mut Context<'_>, &mut Redis) -> Vec<Total>,
     ) -> Result<(), Fault> {
         let view = cx.view.get().ok_or_else(|| cx.view.no_cluster())?;
-        // Partition p belongs to shard p mod S, so the partition s stands for the shard s.
         let mut targets = Vec::new();
         if *scope == Scope::Cluster {
             let layout = cx.view.upgraded_layout(
@@ -250,23 +249,23 @@ impl BroadcastOp {
             let skipped = redis.count_publication(cx, broadcast);
             let others = view.members.keys().filter(|&&node| node != view.me && view.reaches(node));
             let others = others.filter(|node| !skipped.contains(node));
-            targets.extend(others.map(|&node| (node, PartitionId(0), Scope::Node)));
+            targets.extend(others.map(|&node| (node, ShardId(0), Scope::Node)));
         }
         if *scope != Scope::Shard {
             let others = (0..redis.shards).filter(|&shard| shard != cx.id.0);
-            targets.extend(others.map(|shard| (view.me, PartitionId(shard), Scope::Shard)));
+            targets.extend(others.map(|shard| (view.me, ShardId(shard), Scope::Shard)));
         }
         let nodes: Vec<NodeId> = targets.iter().map(|&(node, ..)| node).collect();
         let extra_ms = Size::of_bytes(broadcast.bytes()).extra_ms();
         let patience_ms = Patience::Broadcast(&nodes).limit(cx, left_ms) + extra_ms;
         let (id, left_ms) = (cx.operations.open(), left_ms.min(patience_ms));
-        for (index, (node, partition, scope)) in targets.into_iter().enumerate() {
+        for (index, (node, shard, scope)) in targets.into_iter().enumerate() {
             let command = Command::Broadcast(Broadcast { scope, notices: notices.clone() });
             let request = Request::new(Op::Conditional(Box::new(command)));
             // The next level gives up earlier, so that its sums arrive in time.
             let request = Box::new(Request { left_ms: left_ms - left_ms / 4, ..request });
             let call = cx.operations.call(id, index);
-            cx.send(Seq(0), node, Message::Forward { call, partition, request });
+            cx.send(Seq(0), node, Message::Broadcast { call, shard, request });
         }
         let totals = answer(cx, redis);
         let shards = Collector::of_all(nodes, cx.now.mono, Deadline::after(cx.now.mono, left_ms));

@@ -20,13 +20,12 @@ use super::filter::{self, Filter};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Capability, Command, Op, Request};
 use crate::causality::NodeId;
-use crate::hash::PartitionId;
 use crate::legacy;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::pubsub::Topic;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
-use crate::shard::protocol::{Message, Seq};
+use crate::shard::protocol::{Message, Seq, ShardId};
 use crate::time::Mono;
 
 const LEASE_MS: u64 = 1_000;
@@ -264,7 +263,7 @@ fn send(
     let command = Command::Broadcast(Broadcast { scope, notices: vec![notice] });
     let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
     let call = cx.operations.call(id, index);
-    cx.send(Seq(0), node, Message::Forward { call, partition: PartitionId(shard), request });
+    cx.send(Seq(0), node, Message::Broadcast { call, shard: ShardId(shard), request });
 }
 
 /// The answer to a notice from `send`, unless it was refused.

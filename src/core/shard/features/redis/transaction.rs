@@ -20,7 +20,8 @@ use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
-    BatchKind, Capability, Command, Expiry, Fault, Item, Op, Read, Rejection, Reply, Request,
+    BatchKind, Capability, Command, Expiry, Fault, FaultReason, InternalReply, Item, Op, Read,
+    Rejection, Reply, Request,
 };
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
@@ -31,8 +32,6 @@ use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, sc
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
-use crate::shard::protocol::faults::key_in_use;
-use crate::shard::protocol::steps::spanning_keys;
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::{Deletion, batch, read};
@@ -342,15 +341,19 @@ impl TransactionOp {
                 self.publish(cx, redis, *result)
             }
             (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
-                let Some((script, keys)) = self.script.take().zip(spanning_keys(&reply)) else {
-                    return cx.finish(self.origin, reply);
-                };
-                self.span(cx, script, keys);
-                Some(self)
+                match (self.script.take(), reply) {
+                    (Some(script), Reply::Internal(InternalReply::NeedsPartitions(keys))) => {
+                        self.span(cx, script, keys);
+                        Some(self)
+                    }
+                    (_, reply) => cx.finish(self.origin, reply),
+                }
             }
-            (Stage::Recalling(_), EARLIER_BATCH, Reply::Count(replicas)) => {
-                self.on_recalled(cx, redis, replicas > 0)
-            }
+            (
+                Stage::Recalling(_),
+                EARLIER_BATCH,
+                Reply::Internal(InternalReply::EarlierBatch { is_applied }),
+            ) => self.on_recalled(cx, redis, is_applied),
             (Stage::Publishing(result), BROADCAST, reply) => {
                 let receivers =
                     Evaluated::in_reply(&reply).map(Evaluated::sums).unwrap_or_default();
@@ -367,7 +370,7 @@ impl TransactionOp {
     fn fail(mut self, cx: &mut Context<'_>, redis: &mut Redis, fault: Fault) -> Next<Self> {
         if matches!(self.stage, Stage::Spanning) {
             self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
-        } else if fault == key_in_use()
+        } else if FaultReason::of(&fault) == Some(FaultReason::KeyInUse)
             && let Some(script) = self.script.take_if(|it| !it.bucket.is_single_partition())
         {
             self.span(cx, script, Vec::new());

@@ -5,7 +5,7 @@
 //! request id.
 
 use crate::api::deadline::Deadline;
-use crate::api::{Fault, Reply, Request, RequestId};
+use crate::api::{Fault, InternalReply, Reply, Request, RequestId};
 use crate::hash::Key;
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, Origin, Recollection, Seq};
@@ -18,7 +18,7 @@ pub(crate) fn avoids_log(view: &ShardView, request: &Request, key: &Key) -> Resu
     Ok(!Demand::of_write(request).needs_majority(replicas.len()))
 }
 
-/// Asks a majority of a key's replicas about a plain write, and replies how many have applied it.
+/// Asks a majority of a key's replicas about a plain write, and replies whether any has applied it.
 #[derive(Debug)]
 pub(crate) struct EarlierBatchOp {
     origin: Origin,
@@ -41,11 +41,11 @@ impl Operation for EarlierBatchOp {
             Event::Timer => return cx.abort(self.origin, Fault::TimedOut),
             Event::Answer(..) | Event::ViewChange | Event::RingChange => {}
         }
-        let applied = self.replicas.answers().filter(|&&it| it == Recollection::Applied).count();
-        if applied == 0 && self.replicas.answers().count() < self.majority {
+        let is_applied = self.replicas.answers().any(|&answer| answer == Recollection::Applied);
+        if !is_applied && self.replicas.answers().count() < self.majority {
             return Some(self);
         }
-        cx.finish(self.origin, Reply::Count(applied as u64))
+        cx.finish(self.origin, Reply::Internal(InternalReply::EarlierBatch { is_applied }))
     }
 }
 

@@ -331,9 +331,7 @@ impl SpanningOp {
             Setback::WatchFailed => self.end(cx, watch_failure()),
             Setback::Failed(fault) => self.fail(cx, fault),
             Setback::FirstResult(mut reply) => {
-                if legacy::has_result(&self.subject.command) {
-                    legacy::decode_result(&mut reply);
-                }
+                legacy::decode_reply(&self.subject.command, &mut reply);
                 if self.rounds.request.session.is_none() || matches!(*reply, Reply::Fault(_)) {
                     return self.end(cx, *reply);
                 }

@@ -9,13 +9,13 @@ use super::fetches::Fetches;
 use super::scouting::{Reach, guess_keys};
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
-use crate::api::{Capability, Command, Page, Reply, Transaction};
+use crate::api::{Capability, Command, FaultReason, Page, Reply, Transaction};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::has_only_scripts;
-use crate::redis::{Evaluated, aborted, cannot_list, eval, run_too_long};
+use crate::redis::{Evaluated, aborted, cannot_list, eval};
 use crate::shard::calls::Context;
 use crate::shard::consensus::answer_too_long;
 use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
@@ -134,7 +134,7 @@ pub(super) fn evaluate(
             if fetches.misses.len() >= SHARED_MISSES_MAX
                 && transaction.is_some_and(Transaction::is_run) =>
         {
-            Err(run_too_long())
+            Err(FaultReason::RunTooLong.into_fault())
         }
         Err(Stop::Missing(mut keys)) => {
             if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
-use crate::api::{Fault, Request};
+use crate::api::{Fault, FaultReason, Request};
 use crate::hash::PartitionId;
 use crate::limits::{
     INTENT_PATIENCE_MS, PREPARE_MS_MAX, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, TIMEOUT_MS_MAX,
@@ -23,7 +23,6 @@ use crate::limits::{
 };
 use crate::shard::calls::log_requests::{copies_for, submit_step};
 use crate::shard::calls::{Context, OperationId};
-use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
 use crate::shard::protocol::{Copies, byte};
 use crate::shard::view::{Demand, Quorum};
@@ -153,7 +152,11 @@ impl Rounds {
         let obstacle = &mut self.participants.entry(partition).or_default().obstacle;
         obstacle.take_if(|it| it.0 != intent);
         let stopped_ms = now.ms_since(obstacle.get_or_insert((intent, now)).1);
-        if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) { Ok(()) } else { Err(key_in_use()) }
+        if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) {
+            Ok(())
+        } else {
+            Err(FaultReason::KeyInUse.into_fault())
+        }
     }
 
     fn limit_ms(&self, usual_ms: u64) -> u64 {

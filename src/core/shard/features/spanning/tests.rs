@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::api::transaction::Statement;
-use crate::api::{Attempt, Command, Consistency, Fault, Op, Outcome, Reply, Request, RequestId};
+use crate::api::{
+    Attempt, Command, Consistency, Fault, FaultReason, Op, Outcome, Reply, Request, RequestId,
+};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Key};
 use crate::limits::{BATCH_KEYS_MAX, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, WRITE_TIMEOUT_MS};
 use crate::redis::transaction::Builder;
-use crate::redis::{Arguments, Evaluated, Value, commands, run_too_long};
+use crate::redis::{Arguments, Evaluated, Value, commands};
 use crate::shard::SpanningCounts;
 use crate::shard::tests::harness::world::{Faults, World};
 
@@ -203,7 +205,7 @@ fn a_run_of_scripts_fetches_undeclared_keys_unless_that_takes_many_rounds() {
     run(&mut world, "EVAL for~i=3,20~do~redis.call('set',i,i+1)~end 0");
     let follow = "EVAL redis.call('set','a',redis.call('get',redis.call('get','a'))) 2 a b";
     let reply = world.call(0, without_multi(&[follow; 15].join(" | ")));
-    assert_eq!(reply, Reply::Fault(run_too_long()));
+    assert_eq!(reply, Reply::Fault(FaultReason::RunTooLong.into_fault()));
     assert_eq!(run(&mut world, "INCR a"), numbers([4]));
 }
 

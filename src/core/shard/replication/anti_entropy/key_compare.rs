@@ -234,7 +234,7 @@ impl KeyCompareOp {
         if self.replicas.get(request_index) != Some(&from) || !is_awaited {
             return Some(self);
         }
-        if matches!(page, Err(Nack::Rebuilding)) {
+        if matches!(page, Err(Nack::Rebuilding | Nack::CorruptRecord)) {
             // That replica is rebuilding too, and will announce when it has finished.
             cx.repairs.refused.insert(self.partition);
         }
@@ -330,13 +330,13 @@ impl KeyCompareOp {
         let group = request_index / REQUESTS_PER_GROUP;
         if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
             // One damaged record refuses the whole message, so they go one by one.
-            self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::Rebuilding)));
+            self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::CorruptRecord)));
         } else if self.merging.remove(&group).is_none() {
             return Some(self);
         }
         match refusal {
             // A corrupt record reports itself as corrupt, so the clock may safely run ahead of it.
-            None | Some(Nack::Rebuilding) => {}
+            None | Some(Nack::CorruptRecord) => {}
             Some(_) => return self.give_up(cx, anti_entropy),
         }
         self.progress(cx);

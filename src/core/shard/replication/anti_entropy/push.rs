@@ -128,10 +128,10 @@ impl PushOp {
             None => {}
             // The peer's record of one of these keys is corrupt, or it cannot hold all their
             // records in memory at once.
-            Some(Nack::Rebuilding | Nack::Expired) if changes.len() > 1 => {
+            Some(Nack::CorruptRecord | Nack::Expired) if changes.len() > 1 => {
                 self.alone.extend(changes);
             }
-            Some(Nack::Rebuilding | Nack::Expired) => self.has_all = false,
+            Some(Nack::CorruptRecord | Nack::Expired) => self.has_all = false,
             // The peer cannot accept writes now, so abandon the rest too.
             Some(_) => {
                 cx.latency.avoid(self.pair.1, cx.now.mono);

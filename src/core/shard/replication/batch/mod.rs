@@ -481,7 +481,7 @@ impl BatchOp {
             Goal::Merge { node, call } => {
                 sometimes!("a replicated batch was merged");
                 let is_locked = self.locked_parts > 0;
-                cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::LOCKED));
+                cx.ack(Seq(0), *node, *call, is_locked.then_some(Nack::Locked));
                 (self.stage, self.bytes) = (Stage::Held, 0);
                 let has_timed_out = self.deadline == Deadline::NEVER;
                 (is_locked && !has_timed_out).then_some(self)
@@ -767,7 +767,7 @@ fn nack(fault: &Fault) -> Nack {
     match fault {
         Fault::Overloaded { .. } | Fault::OutOfMemory => Nack::Overloaded,
         Fault::DiskFull => Nack::DiskFull,
-        Fault::Damaged { .. } => Nack::CORRUPT_RECORD,
+        Fault::Damaged { .. } => Nack::CorruptRecord,
         Fault::TimedOut => Nack::Expired,
         Fault::ShuttingDown => Nack::Stopping,
         _ => Nack::NotOwner,

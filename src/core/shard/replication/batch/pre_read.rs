@@ -91,13 +91,14 @@ impl PreReads {
 
     /// One read has ended. Fails if the batch's quorum has become unreachable. Otherwise the quorum
     /// could return and acknowledge the batch, although an unread value has a later timestamp.
-    /// For the same reason it fails if a leader that is unsure of its clock could not read.
+    /// For the same reason it fails if a leader that is unsure of its clock could not read, or
+    /// if a corrupt record kept the leader from merging what it read.
     pub(super) fn on_ack(&mut self, view: &ShardView, refusal: Option<Nack>) -> Result<(), Fault> {
         self.in_flight -= 1;
         let mut quorums =
             self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
         quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
-        if self.must_win && refusal == Some(Nack::CLOCK_UNCERTAIN) {
+        if self.must_win && matches!(refusal, Some(Nack::ClockUncertain | Nack::CorruptRecord)) {
             return Err(view.unavailable_here("cannot read the keys from a majority yet"));
         }
         Ok(())

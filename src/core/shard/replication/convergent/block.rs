@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use rand::RngExt as _;
 
 use super::chunks::reading;
@@ -14,10 +13,12 @@ use super::needs_order;
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{MemberRead, Wanted, is_chunked};
 use crate::api::{
-    Command, ConvergentWrite, Expiry, Fault, Op, Outcome, Reply, Request, RequestId, Transaction,
+    Command, ConvergentWrite, Expiry, Fault, Op, Outcome, Reply, Request, RequestId, Subcode,
+    Transaction,
 };
 use crate::causality::{Dot, Entry};
 use crate::hash::{Key, PartitionId};
+use crate::legacy::BlockWritten;
 use crate::ordering::OrderBy;
 use crate::redis::commands::{Group, Route, Shortcut};
 use crate::redis::eval::{Environment, Keyspace, Stop, Stored};
@@ -49,11 +50,6 @@ pub(crate) struct Block {
     events: Vec<(PartitionId, Dot)>,
     fault: Option<Fault>,
     may_be_applied: bool,
-}
-
-/// The form in which a leader returns the value that it found, and the events of its write.
-pub(crate) fn encode_found(value: Option<&Entry>, events: &[(PartitionId, Dot)]) -> Bytes {
-    postcard::to_stdvec(&(value, events)).expect("it is encoded into memory").into()
 }
 
 impl Block {
@@ -120,9 +116,8 @@ impl Block {
                 self.left.push_front((index, Vec::new()));
             }
         } else if let Some(written) = reply.written() {
-            let found = written.previous.as_ref().and_then(|it| postcard::from_bytes(it).ok());
-            if let Some((value, mut events)) = found {
-                self.found.insert(index, value);
+            if let Some(BlockWritten { found, mut events }) = BlockWritten::decode(written) {
+                self.found.insert(index, found);
                 self.events.append(&mut events);
             } else if let Ok(place) = cx.view.place(&self.transaction.keys[index]) {
                 self.events.push((place.partition, written.dot));
@@ -173,9 +168,9 @@ impl Block {
                 "the MULTI may have written only some of its keys, because one failed with {}",
                 fault.code()
             ),
-            None if self.found.len() < self.transaction.keys.len() => String::from(
-                "an earlier attempt was applied, and the replies to it are no longer known",
-            ),
+            None if self.found.len() < self.transaction.keys.len() => {
+                format!("{} the replies to it are no longer known", Subcode::ResultForgotten)
+            }
             // The leaders have checked the sizes.
             None => match self
                 .evaluate(cx, Environment { value_bytes_max: u64::MAX, ..self.environment })

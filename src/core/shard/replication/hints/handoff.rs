@@ -201,7 +201,7 @@ impl Handoff {
                 }
             }
             // Another replica will repair the corruption there; the hint is accepted afterwards.
-            Some(Nack::Rebuilding | Nack::Expired) => {
+            Some(Nack::CorruptRecord | Nack::Expired) => {
                 self.refused.insert((sent.name, from));
             }
             // The replica cannot accept writes now, so skip it for the rest of this pass.

@@ -38,7 +38,7 @@ impl LockedReplicas {
         by: Responder,
         refusal: Option<Nack>,
     ) -> bool {
-        let is_locked = refusal == Some(Nack::LOCKED);
+        let is_locked = refusal == Some(Nack::Locked);
         let is_first = replicas.record(by, CallState::of(refusal.filter(|_| !is_locked), ()));
         if is_first && is_locked {
             self.insert(by.from);

@@ -7,7 +7,7 @@
 //! * A write is stored at once, and ordered after the transaction. Its reply waits, or its client
 //!   could go on to read the old value of a key that the transaction has yet to lock.
 //! * Requests at `one` and `local` never wait. A replica does not know the level of a write, so it
-//!   answers [`Nack::LOCKED`] when the write is durable, and acknowledges it when the key is free.
+//!   answers [`Nack::Locked`] when the write is durable, and acknowledges it when the key is free.
 //!
 //! A replica that has lost its disk still acknowledges writes, although it has lost its locks too.
 //! It treats every key as locked for `PREPARE_MS_MAX`. By then a transaction that relied on this

@@ -15,7 +15,7 @@ use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
 use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
-use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, Ticket};
+use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, ShardId, Ticket};
 use crate::shard::replica::{Duty, Keys};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, Local};
@@ -99,8 +99,7 @@ impl SharedReads {
             let versions = reads
                 .iter()
                 .map(|(read, object, _)| Versions(read.key().clone(), object.dots().collect()));
-            let (id, body) =
-                (cx.operations.open(), Body::Ask(PartitionId(shard), versions.collect()));
+            let (id, body) = (cx.operations.open(), Body::Ask(ShardId(shard), versions.collect()));
             let call = cx.operations.call(id, 0);
             cx.send(Seq(0), node, Message::Confirm(Box::new(Confirmation { call, body })));
             cx.latency.earn_hedge();

@@ -261,7 +261,7 @@ impl ReadOp {
             return Some(self);
         }
         cx.latency.record_read(by.from, call.sent, now);
-        if answer == ReadAnswer::Refused(Nack::Done)
+        if answer == ReadAnswer::Refused(Nack::AlreadyApplied)
             && let Some(pending_write) = &mut self.pending_write
         {
             if pending_write.note_applied(by.from) {

@@ -98,7 +98,7 @@ impl Ring {
 ///
 /// A forwarded write is not refused: it may be a duplicate of one that was applied.
 pub(crate) fn reject(cx: &mut Context<'_>, from: NodeId, message: Message) -> Option<Message> {
-    if !matches!(message, Message::Forward { .. }) {
+    if !matches!(message, Message::Forward { .. } | Message::Broadcast { .. }) {
         refuse_message(cx, from, &message, Nack::NotOwner);
     }
     matches!(message, Message::ForwardReply { .. }).then_some(message)

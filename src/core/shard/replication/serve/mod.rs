@@ -77,7 +77,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
             return cx.park(token, Waiting::Peer { from, message });
         }
         Stored::Corrupt => {
-            return cx.ack(Seq(0), from, call, Some(Nack::CORRUPT_RECORD));
+            return cx.ack(Seq(0), from, call, Some(Nack::CorruptRecord));
         }
     };
     let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
@@ -112,7 +112,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         cx.partitions.store(cx.table, records, None)
     };
     if wait.is_none() || cause == Cause::Write {
-        cx.ack(depends_on, from, call, wait.map(|_| Nack::LOCKED));
+        cx.ack(depends_on, from, call, wait.map(|_| Nack::Locked));
     }
     if let Some(wait) = wait {
         holds::ack_later(cx, (from, call), ([wait].into(), depends_on), left_ms);
@@ -204,7 +204,7 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
     if let Some(owned) = cx.partitions.owned(partition)
         && write.is_some_and(|id| id.0 != 0 && cx.requests.is_done(key.token, id))
     {
-        let (answer, depends_on) = (ReadAnswer::Refused(Nack::Done), owned.newest());
+        let (answer, depends_on) = (ReadAnswer::Refused(Nack::AlreadyApplied), owned.newest());
         let message = Message::ReadReply { call, answer, witness: None };
         return cx.send(depends_on, from, message);
     }

@@ -264,7 +264,7 @@ impl Pages {
             let read = self.read_ahead(cx, &mut page, id, Some(token));
             let is_runnable = was_waiting && !page.is_waiting();
             if read.is_err() {
-                answer_page(cx, page.from, page.call, Err(Nack::CORRUPT_RECORD));
+                answer_page(cx, page.from, page.call, Err(Nack::CorruptRecord));
                 continue;
             }
             self.jobs.insert(id, page);
@@ -288,7 +288,7 @@ impl Pages {
             Slice::More => self.ready.push_back(id),
             Slice::Cold => {}
             Slice::Full(next) => return answer_page(cx, from, call, Ok((page, next))),
-            Slice::Corrupt => return answer_page(cx, from, call, Err(Nack::CORRUPT_RECORD)),
+            Slice::Corrupt => return answer_page(cx, from, call, Err(Nack::CorruptRecord)),
         }
         self.jobs.insert(id, page);
     }

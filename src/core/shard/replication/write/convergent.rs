@@ -16,17 +16,17 @@ use crate::api::convergent::chunks::{chunk_key, chunk_of, chunk_token, members_i
 use crate::api::convergent::entries::{merged, shown_kind};
 use crate::api::convergent::spans::is_split;
 use crate::api::{
-    Attempt, Capability, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId,
+    Attempt, Capability, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId, Subcode,
 };
 use crate::causality::{Dot, Entry, Object, Overwrite};
 use crate::hash::{Key, PartitionId};
+use crate::legacy::BlockWritten;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Waiting};
 use crate::shard::protocol::{ReplicaItem, Stamp};
 use crate::shard::replica::Partition;
-use crate::shard::replication::convergent::block::encode_found;
 use crate::shard::replication::convergent::chunks::loader::Miss;
 use crate::shard::replication::convergent::chunks::writing::{self, Chunks, Gathered};
 use crate::shard::replication::convergent::draft::{Draft, Leader, mint_parts};
@@ -195,7 +195,8 @@ fn commit(
     let of_chunks = extras.records.iter().filter_map(|record| record.dots.last().copied());
     let events: Vec<_> = of_chunks.chain([minted.dot]).map(|dot| (place.partition, dot)).collect();
     minted.previous = if is_block {
-        (request.previous && done.is_none()).then(|| encode_found(found.as_ref(), &events))
+        (request.previous && done.is_none())
+            .then(|| BlockWritten { found, events: events.clone() }.encode())
     } else {
         count.or(previous)
     };
@@ -236,7 +237,7 @@ fn repeated_chunks(
 ) -> Result<Vec<ReplicaItem>, Fault> {
     // Repair may have delivered the head of that write without its chunks.
     if !chunks.named.is_empty() && owned.clock().base_of(stamp.dot.actor) < stamp.dot.seq {
-        let detail = String::from("an earlier attempt was applied, and has not fully arrived here");
+        let detail = format!("{} has not fully arrived here", Subcode::ResultForgotten);
         return Err(Fault::OutcomeUnknown { request_id: stamp.id, detail });
     }
     let item = |(number, chunk)| {

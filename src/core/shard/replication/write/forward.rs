@@ -8,12 +8,11 @@
 
 use super::{convergent, may_succeed_elsewhere};
 use crate::api::deadline::Deadline;
-use crate::api::{Attempt, ConvergentWrite, Fault, Op, Outcome, Reply, Request};
+use crate::api::{Attempt, ConvergentWrite, Fault, FaultReason, Op, Outcome, Reply, Request};
 use crate::causality::{ActorExt, NodeId};
 use crate::legacy;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
-use crate::shard::calls::health::is_stall;
 use crate::shard::calls::{
     CallState, Collector, Context, Event, Next, Operation, OperationId, Patience, Responder, Work,
 };
@@ -106,8 +105,8 @@ impl ForwardOp {
         if !matches!(self.request.op, Op::Batch { .. }) {
             cx.latency.record_write(by.from, call.sent, cx.now.mono);
         }
-        if matches!(&self.request.op, Op::Conditional(command) if legacy::has_result(command)) {
-            legacy::decode_result(&mut reply);
+        if let Op::Conditional(command) = &self.request.op {
+            legacy::decode_reply(command, &mut reply);
         }
         match reply {
             // This leader was slow, and the next one may by now be partitioned away with its own
@@ -122,7 +121,7 @@ impl ForwardOp {
                 self.ask_next(cx)
             }
             Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
-                if is_stall(fault) {
+                if matches!(FaultReason::of(fault), Some(FaultReason::DiskStalled { .. })) {
                     self.stalled.push(by.from);
                 } else if !may_succeed_elsewhere(fault) {
                     self.leaders.retain_candidates(|_| false);

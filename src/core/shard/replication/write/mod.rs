@@ -22,7 +22,9 @@ use bytes::Bytes;
 use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
 use crate::api::deadline::Deadline;
-use crate::api::{ConvergentWrite, Fault, Op, Reply, Request, RequestId, WriteContext, Written};
+use crate::api::{
+    ConvergentWrite, Fault, Op, Reply, Request, RequestId, Subcode, WriteContext, Written,
+};
 use crate::causality::{CausalContext, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -209,9 +211,8 @@ fn store_and_replicate(
             // The clock has gained a dot, and without its record a restart would leave a gap.
             cx.partitions.store(cx.table, [record].into(), None);
         }
-        let detail = String::from(
-            "an earlier attempt was applied, and the value that it replaced is no longer known",
-        );
+        let detail =
+            format!("{} the value that it replaced is no longer known", Subcode::ResultForgotten);
         return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
     }
     cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);

@@ -410,7 +410,7 @@ impl PendingWrite {
         let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
             && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
         if self.owner == PreReadOwner::Batch {
-            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::CLOCK_UNCERTAIN)));
+            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::ClockUncertain)));
         }
         let token = self.token();
         let replica_set = &routing.place.replica_set;

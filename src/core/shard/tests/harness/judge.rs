@@ -252,7 +252,7 @@ fn fate(reply: &Reply) -> (Fate, Option<Dot>) {
 /// The name under which messages of a kind are counted.
 pub(crate) fn kind(message: &Message) -> &'static str {
     match message {
-        Message::Forward { .. } => "forward",
+        Message::Forward { .. } | Message::Broadcast { .. } => "forward",
         Message::Replicate { repair: true, .. } => "repair",
         Message::Replicate { .. } => "replicate",
         Message::Read { .. } => "read",

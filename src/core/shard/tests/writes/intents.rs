@@ -16,7 +16,7 @@ use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
 use crate::shard::features::admin::census::Census;
-use crate::shard::protocol::{CallId, Input, Message, Output};
+use crate::shard::protocol::{CallId, Input, Message, Output, ShardId};
 use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::shard::{Ledger, Ticket};
 
@@ -364,7 +364,7 @@ fn a_conversion_waits_for_the_intents_in_its_bucket() {
         let notices = vec![Notice::Census { bucket, epoch: world.layout.epoch }];
         let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices });
         let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
-        let message = Message::Forward { call, partition: PartitionId(0), request };
+        let message = Message::Broadcast { call, shard: ShardId(0), request };
         let (unit, mut out) = (&mut world.nodes[4].units[0], Output::default());
         let input = Input::Peer { from: node_id(5), message };
         unit.shard.step(world.now, input, &mut unit.table, &mut out);

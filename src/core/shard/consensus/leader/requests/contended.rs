@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use super::{Caller, Requests, Waiter};
-use crate::api::Command;
 use crate::api::transaction::Arrival;
+use crate::api::{Command, FaultReason};
 use crate::causality::NodeId;
 use crate::hash::Token;
 use crate::marks::sometimes;
@@ -19,7 +19,6 @@ use crate::shard::consensus::intents::{Claim, Holder, Intents};
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::protocol::consensus::{Done, Task};
-use crate::shard::protocol::faults::key_in_use;
 use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply};
 use crate::time::Mono;
 
@@ -160,7 +159,7 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
             Done::Reply(Box::new(StepReply::Queued(intent).into_reply()))
         })
     } else if is_late || is_due && may_span {
-        Some(Done::Refused(key_in_use()))
+        Some(Done::Refused(FaultReason::KeyInUse.into_fault()))
     } else {
         let has_time = !caller.deadline.is_within(now, return_ms(env) - WAIT_MS);
         (is_due && has_time).then_some(Done::Elsewhere(Some(env.me)))

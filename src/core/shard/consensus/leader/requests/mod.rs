@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use super::proposer::Term;
 use crate::api::deadline::Deadline;
-use crate::api::{Command, Reply};
+use crate::api::{Command, InternalReply, Reply};
 use crate::causality::NodeId;
 use crate::limits::{
     LOG_QUEUE_BYTES_MAX, LOG_QUEUE_REQUESTS_MAX, LOG_SLOT_BYTES, LOG_SLOT_REQUESTS_MAX,
@@ -171,7 +171,7 @@ impl Requests {
     /// them, so the write need not be decided yet.
     pub(super) fn wake_clients(&mut self, env: &mut Env<'_, '_>) {
         for (node, call) in self.blocked.advance(env.now()) {
-            let reply = Box::new(Reply::Count(0));
+            let reply = Box::new(Reply::Internal(InternalReply::Ack));
             env.cx.send(Seq(0), node, Message::ForwardReply { call, reply });
         }
     }

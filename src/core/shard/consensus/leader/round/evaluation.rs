@@ -8,7 +8,7 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
-use crate::api::{Capability, Command, Fault, Reply, RequestId, Transaction};
+use crate::api::{Capability, Command, Fault, InternalReply, Reply, RequestId, Transaction};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
@@ -32,7 +32,7 @@ use crate::shard::consensus::{absent, unchanged};
 use crate::shard::protocol::consensus::{
     Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
-use crate::shard::protocol::steps::{Action, Step, StepReply, spanning_reply};
+use crate::shard::protocol::steps::{Action, Step, StepReply};
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
@@ -170,7 +170,7 @@ impl<'a> Evaluation<'a> {
                 let from = (caller.node, job.is_retry);
                 return self.run_step(env, (step, pages), from, (corrupt, intents, blocked));
             }
-            Task::Barrier => return Ok(Some(Reply::Count(0))),
+            Task::Barrier => return Ok(Some(Reply::Internal(InternalReply::Ack))),
         };
         env.cx.view.check_command_placement(command)?;
         let is_blind = commands::is_blind(command, job.previous);
@@ -386,7 +386,8 @@ impl<'a> Evaluation<'a> {
                 if keys[0].token.partition(quorums.partitions) != partition
                     && view.supports(Capability::SpanningTransactions) =>
             {
-                return Some(spanning_reply(transaction.keys.iter().cloned().chain(keys)));
+                let keys = transaction.keys.iter().cloned().chain(keys).collect();
+                return Some(Reply::Internal(InternalReply::NeedsPartitions(keys)));
             }
             Err(Stop::Missing(keys)) => {
                 if let Err(fault) = add_missing_keys(transaction, keys, quorums.partitions) {
@@ -423,7 +424,7 @@ impl<'a> Evaluation<'a> {
             let checked = sweep.keys.iter().filter(|key| !is_skipped(key));
             checked.for_each(|key| self.seen.insert(key.clone(), ()));
         }
-        Some(swept.into_reply())
+        Some(Reply::Internal(InternalReply::Swept(swept)))
     }
 
     /// The entry of the round, unless nothing was written, and the basis of an offer.
@@ -494,7 +495,8 @@ fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), 
 
 /// Whether the result of a client's id will be that of a run across partitions.
 fn defers_result(reply: &Reply, id: Option<RequestId>) -> bool {
-    matches!(reply, Reply::Page(_)) && id.is_some_and(RequestId::is_given)
+    matches!(reply, Reply::Internal(InternalReply::NeedsPartitions(_)))
+        && id.is_some_and(RequestId::is_given)
 }
 
 fn refuses_only_this_attempt(fault: &Fault) -> bool {

@@ -303,7 +303,9 @@ impl GatherOp {
         let fault = if self.has_quorum(cx.view, Collector::has_answered) {
             Fault::Stale { detail: String::from("the replicas that answered are behind") }
         } else if cx.view.replicas(self.routing.place.partition).len() == 1
-            && replicas.iter().any(|it| matches!(it.state, CallState::Refused(Nack::Rebuilding)))
+            && replicas.iter().any(|it| {
+                matches!(it.state, CallState::Refused(Nack::Rebuilding | Nack::CorruptRecord))
+            })
         {
             Fault::Damaged { damaged: 1 }
         } else {

@@ -43,7 +43,7 @@ fn serve(cx: &mut Context<'_>, Serving { from, request, mut loader }: Serving) {
         Some(owned) if !owned.may(Duty::ServeReads) => Err(Nack::Rebuilding),
         Some(_) => match load(&request, &mut loader, cx) {
             Ok(loaded) => Ok(loaded),
-            Err(Miss::Corrupt) => Err(Nack::CORRUPT_RECORD),
+            Err(Miss::Corrupt) => Err(Nack::CorruptRecord),
             Err(Miss::Blocked(token)) => {
                 let serving = Box::new(Serving { from, request, loader });
                 return cx.park(token, Waiting::Suspended(serving));

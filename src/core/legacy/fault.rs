@@ -1,0 +1,121 @@
+//! The distinctions between faults that only their texts can carry, because the variants, fields
+//! and codes of [`Fault`] are frozen.
+//!
+//! Released nodes and command lines look for these phrases, so they never change.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::api::{Fault, Rejection};
+use crate::encoding::Hex;
+
+/// Follows the name of the node.
+const DISK_STALLED: &str = " has a disk that does not respond";
+const KEY_IN_USE: &str =
+    "a key is in use by unfinished transactions across partitions; nothing was applied; retry";
+const RUN_TOO_LONG: &str = "the scripts take too long to share a timeout";
+/// The channels follow in hexadecimal, separated by commas.
+const UNCOUNTED: &str = "the subscribers of these channels must be counted first: ";
+
+/// A refusal to which a coordinator or a connection responds by trying something else.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FaultReason {
+    /// A replica declines to lead a write while its disk hangs, and may soon accept.
+    DiskStalled { node: String },
+    /// A request has waited too long for a locked or reserved key.
+    KeyInUse,
+    /// Pipelined scripts take too long to share a commit. No client sees this.
+    RunTooLong,
+    /// A script needs the numbers of subscribers of these channels. No client sees this.
+    UncountedSubscribers(Vec<Bytes>),
+}
+
+/// Tells apart errors that reach a client with one code, or in the Redis protocol with one prefix.
+/// It is displayed as the phrase that the error's text must contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subcode {
+    /// The write with an unknown outcome is a change of a bucket, and has no key.
+    BucketChangeTimedOut,
+    BucketConverting,
+    /// A conversion can make the change that the bucket's keys prevent.
+    BucketNeedsConversion,
+    BucketNotEmpty,
+    NoBucket,
+    /// The command, or this form of it, is not served.
+    NotSupported,
+    /// The token has the role, but its scope excludes the request.
+    OutOfScope,
+    /// A retry is known to have been applied, but cannot get its first reply.
+    ResultForgotten,
+    /// The cause of `unavailable` is a missing replica.
+    TooFewReplicas,
+}
+
+impl FaultReason {
+    pub(crate) fn of(fault: &Fault) -> Option<Self> {
+        if let Fault::Unavailable { detail, .. } = fault {
+            if detail == KEY_IN_USE {
+                return Some(Self::KeyInUse);
+            }
+            let (node, _) = detail.split_once(DISK_STALLED)?;
+            return Some(Self::DiskStalled { node: node.to_owned() });
+        }
+        let Fault::Rejected(Rejection::Aborted { reason }) = fault else { return None };
+        if reason == RUN_TOO_LONG {
+            return Some(Self::RunTooLong);
+        }
+        let channels = reason.strip_prefix(UNCOUNTED)?.split(',').map(from_hex);
+        channels.collect::<Option<_>>().map(Self::UncountedSubscribers)
+    }
+
+    pub(crate) fn into_fault(self) -> Fault {
+        let unavailable = |detail| Fault::Unavailable { needed: 1, answered: 0, detail };
+        let aborted = |reason| Fault::Rejected(Rejection::Aborted { reason });
+        match self {
+            Self::DiskStalled { node } => {
+                unavailable(format!("{node}{DISK_STALLED}; nothing was applied; retry shortly"))
+            }
+            Self::KeyInUse => unavailable(KEY_IN_USE.to_owned()),
+            Self::RunTooLong => aborted(RUN_TOO_LONG.to_owned()),
+            Self::UncountedSubscribers(channels) => {
+                let names: Vec<_> = channels.iter().map(|name| Hex(name).to_string()).collect();
+                aborted(format!("{UNCOUNTED}{}", names.join(",")))
+            }
+        }
+    }
+}
+
+fn from_hex(digits: &str) -> Option<Bytes> {
+    let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
+    digits.as_bytes().chunks(2).map(byte).collect()
+}
+
+impl Subcode {
+    /// Whether an error with this text has the subcode.
+    pub fn is_in(self, text: &str) -> bool {
+        // The Redis protocol refuses a subcommand in the words of Redis.
+        text.contains(self.phrase())
+            || self == Self::NotSupported && text.contains("unknown subcommand")
+    }
+
+    fn phrase(self) -> &'static str {
+        match self {
+            Self::BucketChangeTimedOut => "the change of the bucket timed out",
+            Self::BucketConverting => "is being converted",
+            Self::BucketNeedsConversion => "BUCKET_CONVERT",
+            Self::BucketNotEmpty => "is not empty",
+            Self::NoBucket => "no such bucket; see `peerage bucket list`",
+            Self::NotSupported => "not supported",
+            Self::OutOfScope => "no permission",
+            Self::ResultForgotten => "an earlier attempt was applied, and",
+            Self::TooFewReplicas => "too few replicas",
+        }
+    }
+}
+
+impl fmt::Display for Subcode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.phrase())
+    }
+}
