@@ -34,7 +34,6 @@ pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
-pub(crate) use features::redis::is_spanning_script;
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{
@@ -59,4 +58,6 @@ pub(crate) use replica::{Condition as ReplicaCondition, MemoryBudget, MemoryUse}
 pub use replication::anti_entropy::{Divergence, SyncConfig};
 pub use replication::hints::{HintBytes, HintsHeld, hinted};
 pub(crate) use replication::{SiteLag, SiteLags};
-pub(crate) use view::{Demand, resolve_level};
+pub(crate) use view::plan::{
+    Isolation, is_spanning_script, may_share_log, plan_isolation, resolve_read,
+};

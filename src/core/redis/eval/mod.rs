@@ -126,6 +126,16 @@ pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
     }
 }
 
+/// The keys that a batch must read first, found by running it on absent keys.
+pub(crate) fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
+    let environment = Environment::new(transaction, unix_ms, 0, u32::MAX);
+    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
+    if let Err(Stop::Aborted(fault)) = run(&mut keyspace, transaction) {
+        return Err(fault);
+    }
+    Ok(keyspace.dependencies().cloned().collect())
+}
+
 /// Runs a transaction without writes or scripts on one read for each of its keys, in their order.
 pub(crate) fn run_on_reads(
     transaction: &Transaction,

@@ -1,14 +1,20 @@
-//! The path of every kind of write, against the table in the header of `view/plan.rs`.
+//! The path of every kind of write, against the tables of `view/plan.rs` and its parts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::LEVELS;
 use super::harness::world::{Faults, World, delete, expire, put};
-use crate::api::{Consistency, Expiry, OnlyIf, Op, Request, RequestId, WriteContext};
+use crate::api::transaction::Statement;
+use crate::api::{
+    Consistency, Expiry, OnlyIf, Op, Rejection, Request, RequestId, Transaction, WriteContext,
+};
 use crate::hash::{BucketId, Key};
-use crate::shard::view::plan::plan;
+use crate::redis::transaction::Builder;
+use crate::redis::{Arguments, commands};
+use crate::shard::view::plan::{TransactionPath, plan, plan_transaction};
 use crate::shard::view::{Facts, Path, ShardView};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
@@ -73,6 +79,44 @@ fn every_write_takes_the_path_that_the_table_gives() {
                 };
                 assert_eq!(plan(&request, &view, facts), expected, "{flags:06b} {request:?}");
             }
+        }
+    }
+}
+
+/// A MULTI of commands that are separated by ` | `.
+fn multi(lines: &str) -> Transaction {
+    let mut builder = Builder::new(BucketId(0));
+    for line in lines.split(" | ") {
+        let statement = Statement::new(line.split(' '));
+        let arguments = Arguments::of(&statement, BucketId(0));
+        builder.push(commands::find(arguments.at(0)).unwrap(), arguments).unwrap();
+    }
+    builder.into_block(BTreeMap::new(), 100)
+}
+
+#[test]
+fn every_transaction_takes_the_path_that_the_table_gives() {
+    use Consistency::{One, Quorum};
+    use TransactionPath::{Batch, Keyless, Log, Spanning, SpanningUnlessBatch};
+    let mut layout = Arc::unwrap_or_clone(World::new(1, 4, 1, 3, 4, FAULTS).layout);
+    let id = RequestId(1);
+    // The slots of `a` and `b` lie in the last and the first quarter of the ring.
+    for (lines, level, request_id, at_level_4, at_level_5) in [
+        ("PING", Quorum, None, Ok(Keyless), Keyless),
+        ("SET {a}1 v | INCR {a}2", One, None, Ok(Log), Log),
+        ("SET a v | INCR b", One, None, Err(Rejection::SeveralPartitions.into()), Spanning),
+        ("SET a v | DEL b", One, Some(id), Ok(Batch), Spanning),
+        ("SET a v | DEL b", One, None, Ok(Batch), Batch),
+        ("SET a v | SET b v", One, Some(id), Ok(Batch), Batch),
+        ("SET a v | SET b v", Quorum, Some(id), Ok(Batch), SpanningUnlessBatch(id)),
+        ("SET a v | SET b v", Quorum, None, Ok(Batch), Spanning),
+    ] {
+        let mut request = Request { request_id, ..delete(&Key::plain("a")) };
+        request.set_consistency(level);
+        for (feature_level, expected) in [(4, at_level_4), (5, Ok(at_level_5))] {
+            layout.feature_level = feature_level;
+            let path = plan_transaction(&multi(lines), &request, &layout, 10);
+            assert_eq!(path, expected, "{lines} at {level:?}, feature level {feature_level}");
         }
     }
 }

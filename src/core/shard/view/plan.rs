@@ -1,5 +1,8 @@
 //! Chooses the path of a request. This is a pure function of the request, the view and a few facts.
 //!
+//! Two parts of the choice are made at other times. A connection asks `calls.rs` which requests a
+//! command becomes, and the coordinator of a Redis transaction asks `transactions.rs`.
+//!
 //! | request | masterless | primary-secondary, or a linearizable bucket |
 //! | --- | --- | --- |
 //! | a conditional write; a transaction within a partition | log | log |
@@ -33,6 +36,9 @@
 //! * A partition's only replica skips its idle log for the last two kinds, unless they have a
 //!   request id. That changes no result. At `one` it also does if the key is locked.
 
+mod calls;
+mod transactions;
+
 use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::size::Size;
@@ -40,6 +46,11 @@ use crate::api::{Capability, Command, Consistency, Expiry, Op, Request, WriteCon
 use crate::causality::{ActorExt, Object};
 use crate::hash::Key;
 use crate::planted::{Bug, ExtraBug, planted};
+pub(crate) use calls::{Isolation, may_share_log, plan_isolation, resolve_read};
+pub(crate) use transactions::{
+    AttemptPath, TransactionPath, is_spanning_script, may_wait_across_partitions, plan_attempt,
+    plan_transaction,
+};
 
 /// How a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +63,7 @@ pub(crate) enum Path {
     LogOrPlain,
     /// By the plain path, once a majority has applied the log.
     PlainAfterLog,
-    /// By the coordinator of Redis transactions and broadcasts.
+    /// By the coordinator of Redis broadcasts and transactions; see [`TransactionPath`].
     Redis,
     /// By the logs of several partitions, in one transaction.
     Spanning,

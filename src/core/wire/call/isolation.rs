@@ -1,20 +1,11 @@
 //! Turns the requests of a command on several keys into one, where they must see one instant.
-//!
-//! | command | is one request |
-//! | --- | --- |
-//! | `MGET`, `DEL`, `EXISTS`, `TOUCH` | with a primary, or in a linearizable bucket |
-//! | a `MULTI` that reads one partition | always |
-//! | any other read of several keys | there too, and wherever its level asks a majority |
-//!
-//! Below feature level 5 the keys must share a log, and only a `MULTI` is isolated in an ordinary
-//! bucket. A convergent bucket has no log.
+//! `shard/view/plan/calls.rs` decides where that is.
 
 use super::{Call, FollowUp, Many, One, Work};
-use crate::api::{Capability, Command, Consistency, Mode, Op, Request};
+use crate::api::{Capability, Command, Consistency, Op, Request};
 use crate::cluster::{Layout, LayoutExt};
-use crate::hash::{Key, PartitionId};
 use crate::limits::WRITE_TIMEOUT_MS;
-use crate::shard::{Demand, resolve_level};
+use crate::shard::{Isolation, plan_isolation, resolve_read};
 
 impl Call {
     /// Makes its requests one atomic request, where the layout allows that and asks for it.
@@ -24,28 +15,15 @@ impl Call {
         }
         let Work::Many(many) = &mut self.work else { return };
         many.partitions = layout.partitions;
-        let mut keys = many.requests.as_slice().iter().filter_map(|request| request.op.key());
-        let Some(first) = keys.next().filter(|key| !layout.is_convergent(key.bucket)) else {
-            return;
-        };
-        let partition = |key: &Key| key.token.partition(layout.partitions);
-        let spans = keys.any(|key| partition(key) != partition(first));
-        let has_one_order = layout.mode() == Mode::PrimarySecondary
-            || layout.is_single_partition(first.bucket)
-            || layout.supports(Capability::SpanningTransactions)
-                && layout.is_linearizable(first.bucket);
-        if !(has_one_order || many.is_block() && !spans || many.combines_values(layout)) {
-            return;
+        match plan_isolation(many.requests.as_slice(), many.transaction.as_ref(), layout) {
+            Isolation::None => {}
+            Isolation::Transaction => self.send_transaction(),
+            Isolation::StrictRead => many.make_strict(layout),
+            Isolation::OneRequest => {
+                self.read_at_one_instant();
+                self.delete_as_batch();
+            }
         }
-        if spans && many.transaction.is_some() {
-            return self.send_transaction();
-        }
-        many.make_strict(layout);
-        let is_local = many.requests.as_slice().iter().any(|it| it.level == Consistency::One);
-        if !is_local || many.is_block() || layout.mode() == Mode::Masterless {
-            self.read_at_one_instant();
-        }
-        self.delete_as_batch();
     }
 
     /// Whether it takes effect after all earlier such calls of its connection, on any keys.
@@ -97,36 +75,14 @@ impl Call {
 }
 
 impl Many {
-    fn is_block(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.is_block)
-    }
-
-    /// Whether it computes its answer from the values of several keys, and asks a majority anyway.
-    fn combines_values(&self, layout: &Layout) -> bool {
-        let ([read, _, ..], Some(_)) = (self.requests.as_slice(), &self.transaction) else {
-            return false;
-        };
-        let (mut read, replicas) = (read.clone(), layout.replica_set(PartitionId(0)).len());
-        layout.supports(Capability::SpanningTransactions)
-            && read.variation.is_none()
-            && resolve(layout, &mut read)
-            && Demand::of_read(&read).needs_majority(replicas)
-    }
-
     /// A transaction that reads one key needs no log. At `quorum` it still must not show a write
     /// that a later read misses.
     fn make_strict(&mut self, layout: &Layout) {
-        if self.is_block()
-            && let [read] = self.requests.as_mut_slice()
-            && resolve(layout, read)
+        if let [read] = self.requests.as_mut_slice()
+            && resolve_read(layout, read)
             && (read.level, read.r) == (Consistency::Quorum, None)
         {
             read.level = Consistency::Strict;
         }
     }
-}
-
-/// Gives a read the level that its shard would. Returns `false` if its bucket refuses it.
-fn resolve(layout: &Layout, read: &mut Request) -> bool {
-    layout.buckets.apply_policy(read).map(|()| resolve_level(layout, read)).is_ok()
 }

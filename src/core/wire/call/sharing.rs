@@ -3,16 +3,16 @@
 use super::{Answer, Call, One, Work};
 use crate::api::transaction::{Impact, Statement};
 use crate::api::{
-    Capability, Command, Concurrent, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request,
+    Capability, Command, Consistency, Expiry, OnlyIf, Op, PlacedBucket, Reply, Request,
     Transaction, WriteContext, Written,
 };
 use crate::causality::{Dot, encode_context};
-use crate::cluster::{Layout, LayoutExt, LayoutSitesExt, View};
+use crate::cluster::{Layout, LayoutExt, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::RUN_COMMANDS_MAX;
 use crate::redis::Arguments;
-use crate::shard::Demand;
 use crate::shard::is_spanning_script;
+use crate::shard::may_share_log;
 use crate::wire::check;
 
 /// In a single-partition bucket a connection has one run in flight, so that may be longer.
@@ -90,11 +90,7 @@ impl Call {
             Answer::Resp(_) | Answer::Json(_) | Answer::Silence => return None,
         };
         let partition = key.token.partition(layout.partitions);
-        let may_use_log = is_ordered
-            || matches!(request.op, Op::Conditional(_))
-            || has_majority_level(request, key, layout)
-                && layout.replica_set(partition).iter().all(|&node| view.reaches(node));
-        if !may_use_log {
+        if !is_ordered && !may_share_log(request, key, layout, view) {
             role = (role == Role::Read).then_some(Role::PageRead)?;
         }
         let may_span = is_ordered && role != Role::VersionedSet
@@ -221,17 +217,6 @@ pub(in crate::wire) fn versioned_reply(
 ) -> Reply {
     let context = encode_context(partition, &[dot].into_iter().collect()).into();
     Reply::Written(Written { dot, context, siblings: 1, ..run.clone() })
-}
-
-/// Whether a plain request asks one majority of its replicas, and leaves no siblings to merge.
-fn has_majority_level(request: &Request, key: &Key, layout: &Layout) -> bool {
-    let policy = layout.buckets.policy_in_effect(key.bucket);
-    let level = if request.by_policy { policy.consistency() } else { request.level };
-    Demand::at(level).is_simple_majority()
-        && policy.numbers() == [None, None]
-        && policy.view == Concurrent::Winner
-        && layout.buckets.rule(key).is_none()
-        && !layout.has_sites()
 }
 
 /// The command that does what a request with a [`Role`] does.

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
-use crate::api::{Capability, Command, Fault, Op, Reply, Request};
+use crate::api::{Command, Fault, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::redis::blocking::Part;
@@ -22,6 +22,7 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Operatio
 use crate::shard::features::SpanningOp;
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::{Message, Origin, Ticket};
+use crate::shard::view::plan::{AttemptPath, plan_attempt};
 use crate::time::Mono;
 
 /// The request index of the attempts, which are made one at a time.
@@ -86,12 +87,8 @@ impl BlockingOp {
                 String::from("use the form that does not block, or send it without an id");
             return Err(Fault::NotSupported { what, instead });
         }
-        let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-        let spans = transaction.spans(partitions);
-        let mut parts = blocking::parts(
-            &transaction,
-            spans && !cx.view.supports(Capability::SpanningTransactions),
-        )?;
+        let is_in_parts = plan_attempt(&transaction, cx.view) == AttemptPath::InParts;
+        let mut parts = blocking::parts(&transaction, is_in_parts)?;
         parts.reverse();
         let id = cx.operations.open();
         let serial = cx.operations.call(id, WAKE_UP).0;
@@ -164,12 +161,11 @@ impl BlockingOp {
             is_ordered,
             group: None,
         };
-        let spans = cx.view.supports(Capability::SpanningTransactions)
-            && cx.view.layout().is_some_and(|it| transaction.spans(it.partitions));
+        let path = plan_attempt(&transaction, cx.view);
         let op = Op::Conditional(Box::new(Command::Transaction(transaction)));
         let left_ms = left_ms.min(cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
         let request = Request { op, left_ms, ..self.request.clone() };
-        if spans {
+        if path == AttemptPath::Spanning {
             SpanningOp::begin(cx, origin, request, Vec::new(), Some(registration));
             return Some(self);
         }

@@ -10,15 +10,15 @@
 
 use super::{Redis, TransactionOp};
 use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Capability, Outcome, Reply, Request};
-use crate::cluster::{Layout, LayoutExt};
+use crate::api::{Outcome, Reply, Request};
 use crate::hash::Key;
 use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::marks::sometimes;
-use crate::redis::transaction::{first_named_key, has_only_scripts};
+use crate::redis::transaction::first_named_key;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Origin, Seq};
+use crate::shard::view::plan::is_spanning_script;
 use crate::time::Mono;
 
 /// The longest that a group waits for the one before it, in milliseconds.
@@ -51,13 +51,6 @@ pub(super) struct Member {
 enum Stage {
     Gathering { until: Mono },
     Running { since: Mono },
-}
-
-/// Whether a transaction is only scripts, declares keys of several partitions, and can run.
-pub(crate) fn is_spanning_script(transaction: &Transaction, layout: &Layout) -> bool {
-    transaction.spans(layout.partitions)
-        && layout.supports(Capability::SpanningTransactions)
-        && has_only_scripts(transaction)
 }
 
 /// The key of the group that a transaction joins, if it may share a commit with other clients.

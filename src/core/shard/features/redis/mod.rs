@@ -32,7 +32,6 @@ use crate::shard::protocol::Origin;
 use crate::shard::protocol::consensus::{Body, Envelope};
 pub(crate) use blocking::{end_waits, sleeping_clients};
 pub(crate) use broadcast::BroadcastOp;
-pub(crate) use groups::is_spanning_script;
 use groups::{GroupOp, Member};
 use scripts::Scripts;
 use subscriptions::Subscriptions;

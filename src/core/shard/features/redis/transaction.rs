@@ -1,11 +1,5 @@
-//! Coordinates a transaction: decides where it runs, and publishes its messages after the commit.
-//!
-//! | keys | where it runs |
-//! | --- | --- |
-//! | in one partition | at the leader of that partition's log, atomically and in isolation |
-//! | in several partitions | here: in `features/spanning/`, or as a batch of unconditional writes |
-//! | in a convergent bucket | at a replica of each key (`replication/convergent/block.rs`) |
-//! | none | here, until a script uses a key; then it starts again at the leader of that key |
+//! Takes a transaction along the path that `view/plan/transactions.rs` has chosen, and publishes
+//! its messages after the commit.
 //!
 //! A batch deletes by context: the coordinator first reads those keys from a majority, and the
 //! batch log stores their contexts. So a replay deletes the same versions, and no later ones.
@@ -17,25 +11,25 @@ use rand::RngExt;
 use super::blocking::BlockingOp;
 use super::receivers::ReceiversOp;
 use crate::api::deadline::Deadline;
-use crate::api::size::Size;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
     BatchKind, Capability, Command, Expiry, Fault, FaultReason, InternalReply, Item, Op, Read,
-    Rejection, Reply, Request,
+    Reply, Request,
 };
 use crate::cluster::LayoutExt;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
-use crate::redis::transaction::{add_missing_keys, check_feature_level, is_unconditional};
+use crate::redis::transaction::{add_missing_keys, check_feature_level};
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
-use crate::shard::features::spanning::batches::{EarlierBatchOp, avoids_log};
+use crate::shard::features::spanning::batches::EarlierBatchOp;
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::{Deletion, batch, read};
 use crate::shard::view::Demand;
+use crate::shard::view::plan::{TransactionPath, may_wait_across_partitions, plan_transaction};
 use crate::time::Mono;
 
 /// Reads in flight at a time; far fewer than may wait for the disk at a shard.
@@ -125,16 +119,6 @@ impl Redis {
     }
 }
 
-/// The keys that a batch must read first, found by running it on absent keys.
-fn keys_to_read(transaction: &Transaction, unix_ms: u64) -> Result<Vec<Key>, Fault> {
-    let environment = Environment::new(transaction, unix_ms, 0, u32::MAX);
-    let mut keyspace = Keyspace::new(environment, transaction.keys.iter().map(|key| (key, None)));
-    if let Err(Stop::Aborted(fault)) = eval::run(&mut keyspace, transaction) {
-        return Err(fault);
-    }
-    Ok(keyspace.dependencies().cloned().collect())
-}
-
 impl Operation for TransactionOp {
     type Owner = Redis;
 
@@ -178,22 +162,15 @@ impl TransactionOp {
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
-        if let Some(wait) = transaction.wait {
+        let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms)?;
+        if let TransactionPath::Blocking(wait) = path {
             return BlockingOp::begin(cx, origin, request, (transaction, wait));
         }
-        if layout.is_convergent(transaction.bucket.id()) && !transaction.keys.is_empty() {
+        if matches!(path, TransactionPath::Convergent) {
             let stage = Stage::Merging(Box::new(Block::new(cx, &mut request, transaction)?));
             let operation = Self::new(cx, origin, request, stage);
             cx.start(operation.id, operation, |it, cx| it.merge(cx, redis));
             return Ok(());
-        }
-        let spans = transaction.spans(layout.partitions);
-        let may_be_batch = spans
-            && !layout.is_linearizable(transaction.bucket.id())
-            && !Size::of_transaction(&transaction).exceeds_batch()
-            && is_unconditional(&transaction);
-        if spans && !may_be_batch && !layout.supports(Capability::SpanningTransactions) {
-            return Err(Rejection::SeveralPartitions.into());
         }
         if !layout.supports(Capability::WatchedAbsence) {
             // An older leader knows only that an absent key has no versions.
@@ -205,8 +182,7 @@ impl TransactionOp {
             cx.answer(origin, Seq(0), result.into_reply());
             return Ok(());
         };
-        let uses_log = !spans && !transaction.keys.is_empty();
-        if uses_log && !transaction.may_publish() {
+        if matches!(path, TransactionPath::Log) && !transaction.may_publish() {
             request.op = Op::Conditional(Box::new(Command::Transaction(transaction)));
             return log_requests::submit_keyed(cx, origin, request);
         }
@@ -214,55 +190,47 @@ impl TransactionOp {
         operation.notices = notices;
         operation.is_confined = transaction.has_script && redis.is_confined(&transaction);
         let id = operation.id;
-        let operation = if may_be_batch {
-            operation.begin_unconditional(cx, redis, transaction)?
-        } else if spans {
-            operation.span(cx, transaction, Vec::new());
-            Some(operation)
-        } else if uses_log {
-            operation.submit(cx, transaction)?;
-            Some(operation)
-        } else {
-            operation.stage = Stage::Preparing(Preparation::new(transaction, Vec::new()));
-            operation.prepare(cx, redis)
-        };
+        let operation = operation.follow(cx, redis, path, transaction)?;
         cx.wait(id, operation);
         Ok(())
     }
 
-    /// Starts a transaction across partitions that could be a batch (`spanning/batches.rs`).
-    fn begin_unconditional(
+    fn follow(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
         redis: &mut Redis,
+        path: TransactionPath,
         transaction: Transaction,
     ) -> Result<Next<Self>, Fault> {
-        let (first, id) = (&transaction.keys[0], self.request.request_id);
-        if !cx.view.supports(Capability::SpanningTransactions)
-            || avoids_log(cx.view, &self.request, first)?
-        {
-            let keys = keys_to_read(&transaction, cx.now.unix_ms)?;
-            if keys.is_empty() || id.is_none() {
+        match path {
+            TransactionPath::Log => self.submit(cx, transaction)?,
+            TransactionPath::Spanning => self.span(cx, transaction, Vec::new()),
+            TransactionPath::SpanningUnlessBatch(id) => {
+                let (origin, first) = (cx.origin_of(self.id, EARLIER_BATCH), &transaction.keys[0]);
+                EarlierBatchOp::begin(cx, origin, (id, first), self.request.left_ms)?;
+                self.stage = Stage::Recalling(Preparation::new(transaction, Vec::new()));
+            }
+            TransactionPath::Keyless => {
+                self.stage = Stage::Preparing(Preparation::new(transaction, Vec::new()));
+                return Ok(self.prepare(cx, redis));
+            }
+            TransactionPath::Batch => {
+                let keys = eval::keys_to_read(&transaction, cx.now.unix_ms)?;
+                if !keys.is_empty() && self.request.request_id.is_some() {
+                    return Err(Fault::NotSupported {
+                        what: String::from(
+                            "a request id on a transaction that deletes across partitions",
+                        ),
+                        instead: String::from("give its keys one {tag}, or send it without an id"),
+                    });
+                }
                 self.stage = Stage::Preparing(Preparation::new(transaction, keys));
                 return Ok(self.prepare(cx, redis));
             }
-            if !cx.view.supports(Capability::SpanningTransactions) {
-                return Err(Fault::NotSupported {
-                    what: String::from(
-                        "a request id on a transaction that deletes across partitions",
-                    ),
-                    instead: String::from("give its keys one {tag}, or send it without an id"),
-                });
+            TransactionPath::Blocking(_) | TransactionPath::Convergent => {
+                unreachable!("the caller starts these paths")
             }
-        } else if let Some(id) = id
-            && keys_to_read(&transaction, cx.now.unix_ms)?.is_empty()
-        {
-            let origin = cx.origin_of(self.id, EARLIER_BATCH);
-            EarlierBatchOp::begin(cx, origin, (id, first), self.request.left_ms)?;
-            self.stage = Stage::Recalling(Preparation::new(transaction, Vec::new()));
-            return Ok(Some(self));
         }
-        self.span(cx, transaction, Vec::new());
         Ok(Some(self))
     }
 
@@ -371,7 +339,7 @@ impl TransactionOp {
         if matches!(self.stage, Stage::Spanning) {
             self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
         } else if FaultReason::of(&fault) == Some(FaultReason::KeyInUse)
-            && let Some(script) = self.script.take_if(|it| !it.bucket.is_single_partition())
+            && let Some(script) = self.script.take_if(|script| may_wait_across_partitions(script))
         {
             self.span(cx, script, Vec::new());
             return Some(Box::new(self));

@@ -1,22 +1,13 @@
-//! Decides whether a MULTI of unconditional writes is a batch, which is atomic but not isolated.
-//!
-//! Such a MULTI is a batch if its level does not need a majority of all replicas. So is the retry
-//! of a MULTI that was a batch before the upgrade to feature level 5, because no log knows that
-//! request id.
+//! Finds out whether an earlier attempt of a MULTI was a batch, as it was before the upgrade to
+//! feature level 5. No log knows that request id, so the retry must be a batch too.
 
 use crate::api::deadline::Deadline;
-use crate::api::{Fault, InternalReply, Reply, Request, RequestId};
+use crate::api::{Fault, InternalReply, Reply, RequestId};
 use crate::hash::Key;
 use crate::shard::calls::{CallState, Collector, Context, Event, Next, Operation};
 use crate::shard::protocol::{Message, Origin, Recollection, Seq};
-use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
+use crate::shard::view::{KeyPlacement, Quorum};
 use crate::time::Mono;
-
-/// Whether a write of this key must succeed where the consensus log would not.
-pub(crate) fn avoids_log(view: &ShardView, request: &Request, key: &Key) -> Result<bool, Fault> {
-    let replicas = view.place(key)?.replica_set;
-    Ok(!Demand::of_write(request).needs_majority(replicas.len()))
-}
 
 /// Asks a majority of a key's replicas about a plain write, and replies whether any has applied it.
 #[derive(Debug)]

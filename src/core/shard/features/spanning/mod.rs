@@ -17,7 +17,7 @@
 //! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
 //! | `evaluation` | runs the commands, and divides their effects among the partitions |
 //! | `scouting` | guesses the keys that a script has not declared |
-//! | `batches` | which transactions are written as batches instead |
+//! | `batches` | whether an earlier attempt was written as a batch |
 
 pub(super) mod batches;
 mod commit;

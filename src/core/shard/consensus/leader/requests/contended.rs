@@ -20,6 +20,7 @@ use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::protocol::consensus::{Done, Task};
 use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply};
+use crate::shard::view::plan::may_wait_across_partitions;
 use crate::time::Mono;
 
 /// How long a request waits before it is sent back, in milliseconds. The coordinator of a script is
@@ -152,7 +153,7 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
     let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
     let (task, is_late) = (&waiter.job.task, caller.deadline.is_within(now, POLL_MS));
     let may_span = matches!(task.command(), Some(Command::Transaction(it))
-        if it.has_script && !it.bucket.is_single_partition());
+        if may_wait_across_partitions(it));
     if task.step().is_some() {
         (is_due || is_late).then(|| {
             let intent = tokens(task).filter_map(|token| intents.lock_holder(token)).min();

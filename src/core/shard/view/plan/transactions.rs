@@ -1,0 +1,128 @@
+//! Chooses the path of a Redis transaction. The first row that applies decides:
+//!
+//! | transaction | path |
+//! | --- | --- |
+//! | a blocking command | one attempt after another ([`plan_attempt`]) |
+//! | without keys | at its coordinator |
+//! | in a convergent bucket | at a replica of each key |
+//! | within one partition | the log of that partition |
+//! | conditional, too large for a batch, or in a linearizable bucket | across partitions |
+//! | with a request id, and deletes | across partitions |
+//! | at a level that asks no majority | a batch, which is atomic but not isolated |
+//! | with a request id | across partitions, unless an earlier attempt was a batch |
+//! | otherwise | across partitions |
+//!
+//! Until the cluster supports transactions across partitions, the last two rows are batches, and
+//! the other rows that need several logs are refused.
+//!
+//! A script may use keys that it has not declared. It then moves from its coordinator to a log, or
+//! from one log to several.
+
+use crate::api::size::Size;
+use crate::api::transaction::Wait;
+use crate::api::{Capability, Fault, Rejection, Request, RequestId, Transaction};
+use crate::cluster::{Layout, LayoutExt};
+use crate::redis::eval::keys_to_read;
+use crate::redis::transaction::{has_only_scripts, is_unconditional};
+use crate::shard::view::{Demand, ShardView};
+
+/// Where a transaction runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransactionPath {
+    Blocking(Wait),
+    /// At its coordinator, until a script uses a key.
+    Keyless,
+    Convergent,
+    Log,
+    /// At its coordinator, which writes the result as a batch. A batch refuses to delete under a
+    /// request id.
+    Batch,
+    /// By two-phase commit among the logs of its partitions.
+    Spanning,
+    /// Like `Spanning`, unless replicas have applied a batch with this id, which no log knows.
+    SpanningUnlessBatch(RequestId),
+}
+
+/// Where one attempt of a blocking command runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AttemptPath {
+    Log,
+    Spanning,
+    /// As separate commands, because its partitions cannot commit together yet.
+    InParts,
+}
+
+/// The path of a transaction with the options of `request`.
+#[inline]
+pub(crate) fn plan_transaction(
+    transaction: &Transaction,
+    request: &Request,
+    layout: &Layout,
+    unix_ms: u64,
+) -> Result<TransactionPath, Fault> {
+    let bucket = transaction.bucket.id();
+    if let Some(wait) = transaction.wait {
+        Ok(TransactionPath::Blocking(wait))
+    } else if transaction.keys.is_empty() {
+        Ok(TransactionPath::Keyless)
+    } else if layout.is_convergent(bucket) {
+        Ok(TransactionPath::Convergent)
+    } else if !transaction.spans(layout.partitions) {
+        Ok(TransactionPath::Log)
+    } else if !layout.is_linearizable(bucket)
+        && !Size::of_transaction(transaction).exceeds_batch()
+        && is_unconditional(transaction)
+    {
+        Ok(plan_unconditional(transaction, request, layout, unix_ms))
+    } else if layout.supports(Capability::SpanningTransactions) {
+        Ok(TransactionPath::Spanning)
+    } else {
+        Err(Rejection::SeveralPartitions.into())
+    }
+}
+
+/// The path of unconditional writes to several partitions that fit into a batch.
+fn plan_unconditional(
+    transaction: &Transaction,
+    request: &Request,
+    layout: &Layout,
+    unix_ms: u64,
+) -> TransactionPath {
+    if !layout.supports(Capability::SpanningTransactions) {
+        return TransactionPath::Batch;
+    }
+    let replicas = layout.replica_set(transaction.keys[0].token.partition(layout.partitions));
+    let needs_majority = Demand::of_write(request).needs_majority(replicas.len());
+    let Some(id) = request.request_id else {
+        return if needs_majority { TransactionPath::Spanning } else { TransactionPath::Batch };
+    };
+    match keys_to_read(transaction, unix_ms) {
+        Ok(deleted) if !deleted.is_empty() => TransactionPath::Spanning,
+        Ok(_) if needs_majority => TransactionPath::SpanningUnlessBatch(id),
+        // If the commands abort, a batch reports that without sending a message.
+        Ok(_) | Err(_) => TransactionPath::Batch,
+    }
+}
+
+pub(crate) fn plan_attempt(blocking: &Transaction, view: &ShardView) -> AttemptPath {
+    if view.layout().is_none_or(|layout| !blocking.spans(layout.partitions)) {
+        AttemptPath::Log
+    } else if view.supports(Capability::SpanningTransactions) {
+        AttemptPath::Spanning
+    } else {
+        AttemptPath::InParts
+    }
+}
+
+/// Whether a transaction that finds its keys in use may leave its log, and wait in line with the
+/// transactions across partitions.
+pub(crate) fn may_wait_across_partitions(transaction: &Transaction) -> bool {
+    transaction.has_script && !transaction.bucket.is_single_partition()
+}
+
+/// Whether a transaction is only scripts, declares keys of several partitions, and can run.
+pub(crate) fn is_spanning_script(transaction: &Transaction, layout: &Layout) -> bool {
+    transaction.spans(layout.partitions)
+        && layout.supports(Capability::SpanningTransactions)
+        && has_only_scripts(transaction)
+}
