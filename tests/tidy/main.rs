@@ -7,6 +7,7 @@
 mod cycles;
 mod inventory;
 mod links;
+mod phrases;
 mod rules;
 mod scan;
 mod shard_layers;

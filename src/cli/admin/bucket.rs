@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand, ValueEnum};
 use peerage_client::{Answer, Call};
-use peerage_core::api::Concurrent;
 use peerage_core::api::search::{Embedder, IndexKind, Language};
+use peerage_core::api::{Concurrent, Subcode};
 use peerage_core::limits;
 
 use super::bucket_fields::warn_of_absent;
@@ -179,7 +179,8 @@ impl Change {
         }
         match self.run("BUCKET_SET") {
             Err(Failure::Failed(why))
-                if why.contains("BUCKET_CONVERT") || why.contains("is being converted") =>
+                if Subcode::BucketNeedsConversion.is_in(&why)
+                    || Subcode::BucketConverting.is_in(&why) =>
             {
                 convert().and_then(|()| self.run("BUCKET_SET"))
             }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use peerage_client::Call;
-use peerage_core::api::Level;
+use peerage_core::api::{Level, Subcode};
 use peerage_core::limits::{CHANGE_TIMEOUT_MS, EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
 
 use super::bucket::print_change;
@@ -34,7 +34,7 @@ impl Removal {
         let mut client = self.client.outside_buckets().client_with_timeout(CHANGE_TIMEOUT_MS)?;
         let call = Call::write("BUCKET_REMOVE").text("bucket", &self.name);
         let mut result = client.call(&call);
-        if matches!(&result, Err(Failure::Failed(it)) if it.contains("too few replicas")) {
+        if matches!(&result, Err(Failure::Failed(why)) if Subcode::TooFewReplicas.is_in(why)) {
             return Err(Failure::Failed(format!(
                 "removing bucket {} needs every replica; nothing was changed. `peerage status` \
                  shows which node is missing",
@@ -42,7 +42,8 @@ impl Removal {
             )));
         }
         for round in 0..ROUNDS_MAX {
-            let has_keys = matches!(&result, Err(Failure::Failed(it)) if it.contains("not empty"));
+            let has_keys =
+                matches!(&result, Err(Failure::Failed(why)) if Subcode::BucketNotEmpty.is_in(why));
             if !has_keys || !self.delete_keys {
                 return print_change(&self.client, &self.name, &result?);
             }

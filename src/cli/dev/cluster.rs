@@ -9,7 +9,7 @@ use peerage_core::api::Mode;
 use peerage_core::config::Config;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::{REPLICAS_MAX, TIMEOUT_MS_MAX};
-use peerage_server::{Extras, LinkControl, LinkControlExt, Node, NodeExt, NodeOptions};
+use peerage_server::{Extras, LinkControl, LinkControlExt, Node, NodeExt, NodeOptions, StartError};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -204,7 +204,7 @@ impl Cluster {
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
         let options = NodeOptions { links, tokens, ..NodeOptions::default() };
         let node = Node::start_with(dev_node.config.clone(), options, &extras)
-            .map_err(|error| with_number(number, &start_failure(&error)))?;
+            .map_err(|error| with_number(number, &error))?;
         (dev_node.node, dev_node.is_removed) = (Some(node), false);
         Ok(())
     }
@@ -621,9 +621,10 @@ fn names(numbers: &[usize]) -> Vec<String> {
     numbers.iter().copied().map(name).collect()
 }
 
-fn with_number(number: usize, failure: &Failure) -> Failure {
+fn with_number(number: usize, error: &StartError) -> Failure {
+    let failure = start_failure(error);
     let hint = "; choose other ports with --port, or free ones with --port 0";
-    let hint = if failure.to_string().contains("cannot listen") { hint } else { "" };
+    let hint = if matches!(error, StartError::Listen { .. }) { hint } else { "" };
     Failure::Failed(format!("n{number}: {failure}{hint}"))
 }
 

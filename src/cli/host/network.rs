@@ -32,7 +32,7 @@ impl Network for Tcp {
                 let mut session = session.map_err(io::Error::other)?;
                 session.complete_io(&mut socket).map_err(|error| {
                     let why = tls::explain_handshake(&error);
-                    let hint = if why.contains("trusted CA") { "; use --from-ca-file" } else { "" };
+                    let hint = if tls::is_untrusted(&error) { "; use --from-ca-file" } else { "" };
                     io::Error::other(format!("the TLS handshake failed: {why}{hint}"))
                 })?;
                 Box::new(StreamOwned::new(session, socket))

@@ -97,12 +97,21 @@ pub fn explain(error: &Error) -> String {
     }
 }
 
+/// Whether a handshake has failed because no trusted CA issued the other side's certificate.
+pub fn is_untrusted(error: &io::Error) -> bool {
+    matches!(cause(error), Some(Error::InvalidCertificate(problem)) if has_unknown_issuer(problem))
+}
+
+fn has_unknown_issuer(problem: &CertificateError) -> bool {
+    matches!(problem, CertificateError::UnknownIssuer | CertificateError::BadSignature)
+}
+
 fn explain_certificate(problem: &CertificateError) -> String {
     if let CertificateError::ExpiredContext { not_after, .. } = problem {
         format!("the certificate expired on {}", date(not_after.as_secs()))
     } else if let CertificateError::NotValidYetContext { not_before, .. } = problem {
         format!("the certificate is not valid before {}", date(not_before.as_secs()))
-    } else if matches!(problem, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
+    } else if has_unknown_issuer(problem) {
         String::from("the certificate was not issued by a trusted CA")
     } else {
         problem.to_string()

@@ -4,7 +4,7 @@
 //! `all` is sure to find it, so `each` is the default, and a weaker choice gets a warning.
 
 use peerage_client::Call;
-use peerage_core::api::Consistency;
+use peerage_core::api::{Consistency, Subcode};
 use serde::Deserialize;
 
 use crate::tools::client::{Client, ReadLevel};
@@ -34,7 +34,7 @@ pub(crate) fn to_copy(
 ) -> Result<ReadLevel, Failure> {
     let status = match client.call(&Call::read("STATUS")) {
         // A user with a scope cannot learn of the sites, and `each` is right with or without them.
-        Err(Failure::Failed(why)) if why.contains("no permission") => {
+        Err(Failure::Failed(why)) if Subcode::OutOfScope.is_in(&why) => {
             return Ok(flags.or(Consistency::Each));
         }
         answer => answer?.to_json(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use peerage_client::Call;
-use peerage_core::api::Level;
+use peerage_core::api::{Level, Subcode};
 use peerage_core::limits::PAGE_KEYS_MAX;
 
 use crate::tools::client::{Client, ReadLevel, retry};
@@ -98,7 +98,7 @@ impl Target {
         let call = Call::read("COUNT").text("bucket", bucket).json("upper_bound", "true");
         let answer = match self.client.call(&self.level.apply(call.clone())) {
             Ok(answer) => Some(answer),
-            Err(Failure::Failed(why)) if why.contains("no permission") => return Ok(None),
+            Err(Failure::Failed(why)) if Subcode::OutOfScope.is_in(&why) => return Ok(None),
             // An import at a low level needs no majority.
             Err(_) => retry::call_unless(&mut self.client, &call.level(Level::One), &["no_bucket"])
                 .map_err(|why| Failure::Failed(format!("cannot count the copied keys: {why}")))?,
