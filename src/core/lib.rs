@@ -31,6 +31,8 @@ pub mod cluster;
 #[cfg(feature = "node")]
 pub mod config;
 #[cfg(feature = "node")]
+pub mod invariants;
+#[cfg(feature = "node")]
 pub mod marks;
 #[cfg(feature = "node")]
 pub mod redis;

@@ -24,6 +24,7 @@ use crate::causality::{Entry, NodeId};
 use crate::cluster::ring::ShardReport;
 use crate::cluster::{RefusedRequests, RoundTrips};
 use crate::hash::{BucketId, Key, PartitionId};
+use crate::invariants::Findings;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::prefetch::{self, AT_ONCE, FORESEEN_MIN};
@@ -31,9 +32,12 @@ use crate::redis::pubsub::{Change, Delivery, Publishing, Subscriber};
 use crate::search::Job;
 use crate::shard::{
     Batch, Counters, Declined, Direct, Divergence, HeldDecisions, HintsHeld, Input, Late,
-    MemoryBudget, Message, Output, Record, Seq, Shard, ShardStatus, SiteLags, Table, Ticket,
+    MemoryBudget, Message, Output, Record, Seq, Shard, ShardCheck, ShardStatus, SiteLags, Table,
+    Ticket,
 };
-use crate::store::{DiskDone, DiskError, ReadId, ReadRequest, Store, WalBatch, WalNotification};
+use crate::store::{
+    DiskDone, DiskError, ReadId, ReadRequest, Store, StoreCheck, WalBatch, WalNotification,
+};
 use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
 
 /// The records that a shard's background jobs process per turn: about half a millisecond, so that a
@@ -104,6 +108,13 @@ pub struct WorkerLimits {
 /// Output that waits for puts to become durable, in the order of those puts.
 #[derive(Debug)]
 pub struct HeldBack<T>(VecDeque<(Seq, T)>);
+
+/// Checks the [invariants](crate::invariants) of one [observed](Worker::observed) worker.
+#[derive(Debug, Default)]
+pub struct WorkerCheck {
+    shard: ShardCheck,
+    store: StoreCheck,
+}
 
 impl Worker {
     /// A worker at the start of a process: everything that the store holds is durable.
@@ -510,6 +521,14 @@ impl Worker {
     /// Whether the next turn has something to do at once.
     pub fn has_work(&self) -> bool {
         !self.completed.is_empty() || self.store.has_found_corruption() || self.shard.has_work()
+    }
+}
+
+impl WorkerCheck {
+    /// Call this after every turn, and then [`Worker::take_observed`].
+    pub fn run(&mut self, worker: &Worker, findings: &mut Findings) {
+        self.shard.run(&worker.shard, &worker.store.stored(worker.durable), findings);
+        self.store.run(&worker.store, findings);
     }
 }
 

@@ -9,6 +9,7 @@ use crate::source::File;
 pub(crate) const PURE: &[&str] = &[
     "encoding",
     "ordering",
+    "invariants",
     "seq",
     "prefetch",
     "planted",
@@ -39,6 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("planted", &[]),
     ("marks", &[]),
     ("hash", &["limits"]),
+    ("invariants", &["hash"]),
     ("time", &["limits"]),
     ("causality", &["prefetch", "limits", "planted", "hash", "time"]),
     (
@@ -50,6 +52,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
+            "invariants",
             "limits",
             "planted",
             SOMETIMES,
@@ -65,6 +68,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "shard",
         &[
+            "invariants",
             "prefetch",
             "limits",
             "planted",
@@ -85,6 +89,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "store",
         &[
+            "invariants",
             "prefetch",
             "limits",
             "planted",
@@ -101,6 +106,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "turn",
         &[
+            "invariants",
             "prefetch",
             "limits",
             "planted",

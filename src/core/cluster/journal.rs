@@ -35,7 +35,7 @@ const FORMAT_OF_LEVEL_5: u8 = 3;
 /// The same for a level-6 layout.
 const FORMAT_OF_LEVEL_6: u8 = 4;
 const SLOT_EPOCH: u8 = 0;
-const SLOT_ACCEPTOR: u8 = 1;
+pub(super) const SLOT_ACCEPTOR: u8 = 1;
 const SLOT_JOIN_TARGET: u8 = 2;
 const SLOT_REBUILD: u8 = 3;
 const SLOT_PEER_POSITIONS: u8 = 4;

@@ -13,6 +13,7 @@
 
 mod bootstrap;
 mod context;
+mod invariants;
 mod journal;
 mod layout;
 mod membership;
@@ -34,6 +35,7 @@ use bytes::Bytes;
 
 pub use crate::legacy::zone::{qualified_zone, split_zone};
 pub use bootstrap::intent::Intent;
+pub use invariants::ClusterCheck;
 pub(crate) use journal::{SLOT_LOG_FORMAT, SLOT_LOG_FORMAT_4, SLOT_LOG_FORMAT_5};
 pub use layout::extension::{Extension, LEVEL_1, LEVEL_2, LEVEL_MAX};
 pub(crate) use layout::extension::{LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};

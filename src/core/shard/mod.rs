@@ -30,6 +30,7 @@ pub use calls::context::SpanningCounts;
 pub(crate) use consensus::HeldDecisions;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
+pub(crate) use dispatch::invariants::ShardCheck;
 pub use dispatch::review::ShardStatus;
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
@@ -51,6 +52,7 @@ pub use protocol::{
     Late, Message, Output, PAGE_BUCKET, REFUSED_BUCKET, RESULT_BUCKET, Recovered, RelayExt,
     ShardId, Stamp, TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
+pub(crate) use replica::partition::invariants::Stored;
 pub use replica::{
     Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, StoredVote, Table,
 };

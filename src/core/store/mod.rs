@@ -60,6 +60,8 @@ pub use messages::{
     RecoveredShard, WalBatch, WalConfig, WalError, WalNotification, WalStatus,
 };
 pub use table::Store;
+pub(crate) use table::invariants::StoreCheck;
+pub use wal::invariants::WalCheck;
 pub use wal::reserve_bytes;
 pub use wal::{Wal, WalExt};
 

@@ -21,6 +21,7 @@
 //! | `page_cache` | the decoded pages that leaders keep between rounds |
 //! | `snapshots/`, `undo` | what the log has replaced during a backup; and during a catch-up |
 //! | `stalls` | finding the logs that do not answer, for health checks |
+//! | `invariants` | what simulations check after each turn |
 //! | `quorums` | whose votes count, also during ring changes |
 //! | `results`, `recent` | retries by clients; retries by coordinators |
 //!
@@ -78,6 +79,7 @@ mod env;
 mod fitness;
 mod inspect;
 mod intents;
+mod invariants;
 mod leader;
 mod log;
 mod nudges;
@@ -116,6 +118,7 @@ pub(crate) use commands::answer_too_long;
 pub(crate) use decisions::HeldDecisions;
 use env::Env;
 pub use inspect::{AcceptedEntry, ShownRound};
+pub(crate) use invariants::ConsensusCheck;
 use leader::POLL_MS;
 use log::ConsensusLog;
 pub(crate) use log::stored::value_bytes_min;

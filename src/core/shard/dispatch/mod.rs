@@ -3,6 +3,7 @@
 pub(crate) mod direct;
 mod disk_queue;
 mod inputs;
+pub(crate) mod invariants;
 pub(crate) mod observers;
 mod oversized;
 mod requests;

@@ -10,6 +10,7 @@
 mod budget;
 pub(super) mod clock_buffer;
 pub(super) mod index;
+pub(super) mod invariants;
 mod outlines;
 mod pressure;
 pub(super) mod read_cache;

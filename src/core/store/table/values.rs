@@ -45,9 +45,9 @@ pub(in crate::store) type References = SmallVec<[ValueId; 1]>;
 /// The live Values of one shard.
 #[derive(Debug, Default)]
 pub(in crate::store) struct Values {
-    stored: BTreeMap<ValueId, Stored>,
+    pub(super) stored: BTreeMap<ValueId, Stored>,
     /// By the token and fingerprint of the holder's key.
-    holders: BTreeMap<(Token, u64), References>,
+    pub(super) holders: BTreeMap<(Token, u64), References>,
     pub(in crate::store) last_serial: u64,
     /// The length from which payloads are shared; `None` before log format 5.
     pub(super) bytes_min: Option<usize>,
@@ -56,10 +56,10 @@ pub(in crate::store) struct Values {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Stored {
-    place: Location,
-    references: u32,
-    is_corrupt: bool,
+pub(super) struct Stored {
+    pub(super) place: Location,
+    pub(super) references: u32,
+    pub(super) is_corrupt: bool,
 }
 
 impl Values {

@@ -13,6 +13,7 @@ mod capacity;
 pub(super) mod compaction;
 mod format_gate;
 mod headroom;
+pub(super) mod invariants;
 pub(super) mod live_bitmap;
 pub(super) mod maintenance;
 pub(super) mod queue;

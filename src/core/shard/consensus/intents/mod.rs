@@ -26,6 +26,7 @@
 //! the lock. An offer saves that round, because both of its voters have checked under the lock.
 
 mod finisher;
+mod invariants;
 mod permits;
 mod reservations;
 mod steps;

@@ -16,6 +16,7 @@ mod campaign;
 mod former;
 mod guard;
 mod handoff;
+pub(super) mod invariants;
 mod offer;
 mod proposer;
 mod replies;

@@ -7,6 +7,7 @@
 pub(super) mod acceptor;
 pub(super) mod election;
 pub(super) mod follower;
+pub(super) mod invariants;
 pub(super) mod last_vote;
 pub(super) mod stored;
 

@@ -22,7 +22,7 @@ use crate::time::Mono;
 
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
-    holders: Vec<Holder>,
+    pub(super) holders: Vec<Holder>,
     pub(crate) guards: Guards,
     /// The number of the last holder or guard.
     newest: u64,
@@ -35,17 +35,17 @@ pub(crate) struct Locks {
 
 /// The locks of one intent.
 #[derive(Debug)]
-struct Holder {
-    id: AttemptId,
+pub(super) struct Holder {
+    pub(super) id: AttemptId,
     /// Orders the holders by when this replica heard of them.
-    number: u64,
+    pub(super) number: u64,
     /// Sorted by token.
-    locks: Vec<Lock>,
-    stage: Stage,
+    pub(super) locks: Vec<Lock>,
+    pub(super) stage: Stage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+pub(super) enum Stage {
     /// The intent is in an entry with this ballot, index and last dot.
     Proposed((Ballot, u64), Dot),
     Stored,
@@ -169,7 +169,7 @@ impl Locks {
 }
 
 impl Holder {
-    fn at(&self, token: Token) -> impl Iterator<Item = &Lock> {
+    pub(super) fn at(&self, token: Token) -> impl Iterator<Item = &Lock> {
         let from = &self.locks[self.locks.partition_point(|lock| lock.token < token)..];
         from.iter().take_while(move |lock| lock.token == token)
     }

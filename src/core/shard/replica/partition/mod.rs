@@ -13,6 +13,7 @@ pub(crate) mod dropped;
 mod expired;
 pub(crate) mod expiry;
 mod guard;
+pub(crate) mod invariants;
 #[cfg(test)]
 mod laws;
 pub(crate) mod locks;

@@ -25,7 +25,7 @@ use crate::shard::replica::{
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
     /// Partition p is at index p / shards.
-    by_index: Vec<Option<Partition>>,
+    pub(super) by_index: Vec<Option<Partition>>,
     shard: u16,
     shards: u16,
     /// Batch logs put since the list was last taken, and whether each one now exists.

@@ -240,6 +240,11 @@ impl Index {
         self.entries
     }
 
+    /// All entries, in token order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.regions.iter().flat_map(|region| &region.buckets).flat_map(|bucket| &bucket.entries)
+    }
+
     /// All entries of a token.
     pub(in crate::store) fn find(&self, token: Token) -> &[Entry] {
         self.search(token).0
