@@ -161,6 +161,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             ANY_BELOW_SHELL,
             "planted",
             "marks",
+            "invariants",
             "redis::pubsub",
             "redis::sha1_hex",
             "redis::tracking",

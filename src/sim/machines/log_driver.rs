@@ -4,7 +4,7 @@
 use peerage_core::cluster::ControlRecord;
 use peerage_core::shard::{Seq, ShardId};
 use peerage_core::store::{
-    Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig,
+    Disk, DiskDone, DiskError, DiskOp, Event, IoId, Log, LogBatch, LogConfig, WalCheck,
 };
 use peerage_core::time::{Mono, Now};
 
@@ -14,6 +14,7 @@ use super::process::Effect;
 #[derive(Debug)]
 pub(crate) struct LogDriver {
     log: Log,
+    check: WalCheck,
     /// Whether input has arrived since the last `pump`.
     has_news: bool,
     due: Option<Mono>,
@@ -31,7 +32,7 @@ impl Disk for Port<'_> {
 impl LogDriver {
     /// A log that starts by recovering from its disk.
     pub(crate) fn new(config: LogConfig) -> Self {
-        Self { log: Log::new(config), has_news: true, due: None }
+        Self { log: Log::new(config), check: WalCheck::default(), has_news: true, due: None }
     }
 
     pub(crate) fn on_io(&mut self, now: Now, id: IoId, result: Result<DiskDone, DiskError>) {
@@ -57,6 +58,7 @@ impl LogDriver {
         }
         self.has_news = false;
         self.log.pump(now, &mut Port(out));
+        Effect::report(out, |findings| self.check.run(&self.log, findings));
         self.due = self.log.deadline();
         self.log.take_events()
     }

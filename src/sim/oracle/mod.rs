@@ -105,6 +105,8 @@
 //! * P1: a Paxos acceptor keeps its promises across restarts.
 //! * P2: each epoch has one layout, and a later layout keeps the buckets of earlier ones.
 //! * P3: until the upgrade, no shard sends a kind of message that belongs to a newer feature level.
+//! * IN1 to IN5: each node's own state is sound; see [`peerage_core::invariants`]. These are
+//!   reported at the end of the run, after the findings of the oracles.
 //!
 //! Some checks have further rules:
 //!

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::invariants::Broken;
 use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
 use super::budget::Budget;
@@ -69,6 +70,11 @@ impl GroundTruth {
 
     pub(crate) fn partition(&self, key: &Key) -> PartitionId {
         key.token.partition(self.partitions)
+    }
+
+    /// Notes that a check of a node's own state has failed.
+    pub(crate) fn on_broken(&mut self, place: Place, Broken { invariant, evidence }: &Broken) {
+        self.history.defer(invariant, format!("n{}: {evidence}", place + 1));
     }
 
     /// Reports a violation that concerns no particular key.

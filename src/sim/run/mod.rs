@@ -156,6 +156,8 @@ pub(crate) fn run_phases(world: &mut World) {
 
 /// Collects the outcome of a finished simulation.
 pub(crate) fn into_outcome(mut world: World) -> Outcome {
+    world.truth.history.report_deferred();
+    world.note_violations();
     world.env.trace.account = account::close(&mut world);
     world.env.tally.spared = world.truth.budget.spared;
     world.env.tally.excused_keys = world.truth.history.excused() as u64;

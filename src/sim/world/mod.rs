@@ -360,6 +360,7 @@ impl World {
                 }
             }
             Effect::Repaired(key) => on_repair(&mut self.truth, place, &key),
+            Effect::Broke(broken) => self.truth.on_broken(place, &broken),
             Effect::RolledBack => self.truth.forget(place),
             Effect::Rebuilt(shard) => {
                 quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);

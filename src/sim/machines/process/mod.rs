@@ -18,9 +18,12 @@ use bytes::{Bytes, BytesMut};
 use peerage_core::causality::{NodeId, PartitionClock};
 use peerage_core::cluster::message::{Ballot, CODE_STARTING, Extent};
 use peerage_core::cluster::ring::Command;
-use peerage_core::cluster::{self, Cluster, ClusterExt, Hello, Recall, Settings, View};
+use peerage_core::cluster::{
+    self, Cluster, ClusterCheck, ClusterExt, Hello, Recall, Settings, View,
+};
 use peerage_core::config::Config;
 use peerage_core::hash::{Key, PartitionId, Token};
+use peerage_core::invariants::{Broken, Findings};
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use peerage_core::shard::message::Route;
 use peerage_core::shard::{
@@ -31,7 +34,7 @@ use peerage_core::store::{
     CorruptionExt, Damage, DiskDone, DiskError, DiskOp, Event, IoId, LogConfig, ReadId, ReadRequest,
 };
 use peerage_core::time::{Mono, Now};
-use peerage_core::turn::{HeldBack, Turn, Worker};
+use peerage_core::turn::{HeldBack, Turn, Worker, WorkerCheck};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{
     Admitted, Connection, Facts, Gauges, GaugesExt, Overdrafts, Permit, Pipeline, RequestSlot,
@@ -108,6 +111,19 @@ pub(crate) enum Effect {
     Recalled(u64, Ballot),
     /// The process stops with this fatal error.
     Ended(String),
+    /// A check of the node's own state has failed.
+    Broke(Broken),
+}
+
+impl Effect {
+    /// Runs a check of the node's own state, and reports what it finds.
+    pub(crate) fn report(out: &mut Vec<Self>, check: impl FnOnce(&mut Findings)) {
+        let mut findings = Findings::default();
+        check(&mut findings);
+        if !findings.broken.is_empty() {
+            out.extend(findings.broken.into_iter().map(Self::Broke));
+        }
+    }
 }
 
 /// A bit set of a node's shards, of which there are at most 64.
@@ -130,6 +146,7 @@ pub(crate) struct Process {
 #[derive(Debug)]
 struct Running {
     cluster: Cluster,
+    check: ClusterCheck,
     /// The control plane's next deadline.
     control_due: Option<Mono>,
     output: cluster::Output,
@@ -160,6 +177,7 @@ struct Running {
 #[derive(Debug)]
 struct Lane {
     worker: Worker,
+    check: WorkerCheck,
     /// Admits the requests of the shard's connections.
     throttle: Throttle,
     /// The permits of the requests in flight, by ticket.
@@ -313,6 +331,7 @@ impl Process {
         out.extend(turn.messages.iter().flat_map(|it| Contact::sent(&it.1)).map(Effect::Contact));
         running.index.push(now.mono, lane.worker.take_index_jobs());
         let definitions = lane.worker.take_index_changes();
+        Effect::report(out, |findings| lane.check.run(&lane.worker, findings));
         out.extend(lane.worker.take_observed().map(|(seq, batch)| Effect::Put(shard, seq, batch)));
         out.extend(lane.worker.shard_mut().take_repaired_keys().into_iter().map(Effect::Repaired));
         if !lane.inbox.is_empty() || lane.worker.has_work() {
@@ -680,6 +699,7 @@ impl Process {
         });
         let mut running = Running {
             cluster,
+            check: ClusterCheck::default(),
             control_due: None,
             overdrafts: Overdrafts::default(),
             output: cluster::Output::default(),
@@ -724,6 +744,7 @@ impl Lane {
         let (throttle, permits) = (Throttle::new(shards), BTreeMap::new());
         Self {
             worker,
+            check: WorkerCheck::default(),
             throttle,
             permits,
             confirmations: subscriptions::Confirmations::default(),
@@ -767,6 +788,7 @@ impl Running {
         out: &mut Vec<Effect>,
     ) {
         self.cluster.step(now, input, &mut self.output);
+        Effect::report(out, |findings| self.check.run(&self.cluster, &self.output, findings));
         self.control_due = self.cluster.deadline();
         for (seq, record) in self.output.records.drain(..) {
             log.hand_control(seq, record);

@@ -112,6 +112,8 @@ pub struct History {
     events: BTreeMap<Event, Minted>,
     keys: BTreeMap<Key, Facts>,
     violations: Vec<Violation>,
+    /// Violations that count only once the run has ended.
+    deferred: Vec<Violation>,
     /// The current virtual time.
     pub now_us: u64,
     /// Events that a disk acknowledged without storing, which no node could detect.
@@ -703,6 +705,19 @@ impl History {
     pub fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
         let at_us = self.now_us;
         self.violations.push(Violation { invariant, key: key.clone(), text, at_us });
+    }
+
+    /// Keeps the first violation of an invariant for the end of the run. Some oracles skip a run
+    /// that has failed, so reporting it now would hide their findings.
+    pub(crate) fn defer(&mut self, invariant: &'static str, text: String) {
+        if self.deferred.iter().all(|earlier| earlier.invariant != invariant) {
+            let (key, at_us) = (Key::plain(""), self.now_us);
+            self.deferred.push(Violation { invariant, key, text, at_us });
+        }
+    }
+
+    pub(crate) fn report_deferred(&mut self) {
+        self.violations.append(&mut self.deferred);
     }
 
     /// Whether an event was superseded, or has expired by some node's clock.
