@@ -21,6 +21,33 @@ const RED: &str = "Red with --planted ";
 /// Seeds that a scenario gets, from its own on. Any change to the core shifts the timing of a run,
 /// so a scenario that needs some luck must not depend on one seed.
 const SEEDS: u64 = 30;
+/// How the ids of the invariants begin that are checked on a node's own state.
+const STATE_INVARIANT: &str = "IN";
+/// Bugs that can break one of those invariants.
+const BUGS_IN_STATE: &[&str] = &[
+    "ack-before-sync",
+    "actor-kept",
+    "compaction-drops-live",
+    "counter-resumed",
+    "epoch-not-durable",
+    "fill-beyond-base",
+    "leader-votes-first",
+    "log-accept-with-gap",
+    "log-applied-before-decided",
+    "log-continued-from-clock",
+    "log-continues-after-loss",
+    "log-leads-without-catch-up",
+    "log-promise-volatile",
+    "log-slot-left-pending",
+    "log-slot-not-recovered",
+    "log-vote-after-loss",
+    "promise-not-durable",
+    "reply-before-leader-votes",
+    "sealed-actor-dropped",
+    "second-attempt-same-ballot",
+    "upgrade-resets-settings",
+    "value-freed-with-vote",
+];
 
 #[test]
 fn every_bug_fails_the_scenarios_that_name_it() {
@@ -33,13 +60,33 @@ fn every_bug_fails_the_scenarios_that_name_it() {
             rehearsal.scenario.options.seed += ahead;
             // An assertion in the core may catch the bug first.
             let ran = catch_unwind(AssertUnwindSafe(|| rehearsal.run(Keep::Nothing)));
-            !ran.is_ok_and(|it| it.expect("the cluster accepts it").violations.is_empty())
+            !ran.is_ok_and(|outcome| {
+                // The oracles must not come to rely on the checks of state.
+                let violations = outcome.expect("the cluster accepts it").violations;
+                violations.iter().all(|found| found.invariant.starts_with(STATE_INVARIANT))
+            })
         };
         if !(0..SEEDS).any(fails) {
             missed.push((bug, path));
         }
     }
     assert!(missed.is_empty(), "these scenarios hold with their bugs: {missed:#?}");
+}
+
+#[test]
+fn the_checks_of_state_find_ten_bugs_without_the_oracles() {
+    let named = named_bugs();
+    let is_found = |bug: &&str| {
+        let (.., text) = named.iter().find(|(name, ..)| name == bug).expect("it has a scenario");
+        let text = format!("planted = \"{bug}\"\n{text}");
+        let rehearsal = Rehearsal::from_toml(&text).expect("it is a scenario, and the bug exists");
+        catch_unwind(AssertUnwindSafe(|| rehearsal.run(Keep::Nothing))).is_ok_and(|outcome| {
+            let violations = outcome.expect("the cluster accepts it").violations;
+            violations.iter().any(|found| found.invariant.starts_with(STATE_INVARIANT))
+        })
+    };
+    let (found, missed): (Vec<&str>, Vec<&str>) = BUGS_IN_STATE.iter().copied().partition(is_found);
+    assert!(found.len() >= 10, "the checks found {found:?}, and missed {missed:?}");
 }
 
 #[test]
