@@ -32,7 +32,7 @@ pub(crate) const FORMAT: u8 = 2;
 /// The format of a record that holds a level-5 layout. The encoding is the same, but an earlier
 /// release then refuses the record as newer, where it would call the unknown level damage.
 const FORMAT_OF_LEVEL_5: u8 = 3;
-/// The same for a level-6 layout.
+/// The format of a record that holds a level-6 layout.
 const FORMAT_OF_LEVEL_6: u8 = 4;
 const SLOT_EPOCH: u8 = 0;
 pub(super) const SLOT_ACCEPTOR: u8 = 1;

@@ -78,7 +78,8 @@ pub const CODE_REMOVED: &str = "removed";
 pub const CODE_UPGRADE_NEEDED: &str = "upgrade_needed";
 /// The node was started in another mode than its cluster has.
 pub const CODE_MODE_DIFFERS: &str = "mode_differs";
-/// The node was started in another site than the one that it, or the member it replaces, is in.
+/// The node was started in a site other than the one that the layout records for it, or for the
+/// member that it replaces.
 pub(crate) const CODE_SITE_DIFFERS: &str = "site_differs";
 /// The cluster cannot have the node's site.
 pub(crate) const CODE_BAD_SITE: &str = "bad_site";

@@ -139,7 +139,7 @@ pub enum Input {
     },
     /// Every record at or below this is on stable storage.
     Durable {
-        /// The newest such record.
+        /// The newest durable record.
         upto: Seq,
     },
     /// A local shard's partition clock digests, to be gossiped to the other replicas.

@@ -101,10 +101,10 @@ impl Cluster {
         }
     }
 
-    /// Handles an unjoined node's first layouts that list it as a member. It must have consented,
-    /// by accepting the bootstrap or by asking to join. If it remembers neither, it has lost its
-    /// disk, including its votes and data, and must rebuild. If it is bound to another cluster, it
-    /// stops.
+    /// Handles an unjoined node's first layouts that list it as a member. The node must have
+    /// consented, by accepting the bootstrap or by asking to join. If it remembers neither, it has
+    /// lost its disk, including its votes and data, and must rebuild. If it is bound to another
+    /// cluster, it stops.
     fn on_first_chain(&mut self, chain: &[Arc<Layout>]) {
         let newest = chain.last().expect("a chain has links");
         let lists_me = newest.roles.get(&self.cx.me);

@@ -284,7 +284,7 @@ pub impl Layout {
         self.conversion(bucket).is_some()
     }
 
-    /// Whether its Redis mode is `standalone`.
+    /// Whether the cluster's Redis mode is `standalone`.
     fn is_standalone(&self) -> bool {
         self.extension.redis.is_standalone == Some(true)
     }

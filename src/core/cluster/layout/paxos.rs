@@ -127,7 +127,7 @@ impl Proposal {
 
     /// A ballot with which `me` recovers the acceptor state that it lost.
     ///
-    /// Why it may vote afterwards: suppose that it voted for v in ballot b and forgot. Every
+    /// Why `me` may vote afterwards: suppose that it voted for v in ballot b and forgot. Every
     /// majority that included it also includes an acceptor that answers here. That acceptor either
     /// accepted v before answering, and so reports v, or never will, because it promised this
     /// ballot. In that case b is not chosen by that majority.

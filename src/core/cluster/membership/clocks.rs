@@ -71,9 +71,9 @@ pub(crate) struct Clocks {
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// When it was last asked; only the answer to that question counts.
+    /// When the peer was last asked; only the answer to that question counts.
     asked: Option<Mono>,
-    /// The origin of its clock in milliseconds, and when it was read.
+    /// The origin of the peer's clock in milliseconds, and the time of that reading.
     reading: Option<(i64, Mono)>,
     round_trip: Samples,
     /// Whether the log has a warning about it that still holds.

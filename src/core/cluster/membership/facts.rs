@@ -63,7 +63,7 @@ enum Topic {
 /// The new information in a gossip message from one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Learned {
-    /// The members that it suspects, each with the suspected incarnation.
+    /// The members that are suspected, each with the suspected incarnation.
     pub(crate) suspected: Vec<(NodeId, MemberVersion)>,
     /// Digests of the clocks of partitions.
     pub(crate) digests: Vec<(PartitionId, u64)>,

@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 255;
 /// How long peers must keep reporting a clone before this node believes them, in milliseconds.
 /// After a restart at a new address, the old link may still be open for a while.
 const CLONED_MS: u64 = 3_000;
-/// Time after which such a report is forgotten, in milliseconds.
+/// Time after which the report of a cloned identity is forgotten, in milliseconds.
 const CLONED_FORGET_MS: u64 = 60_000;
 
 /// Decides which peers to admit, and detects another process with this node's identity.

@@ -54,7 +54,7 @@ pub(crate) struct Peer {
     unanswered_since: Option<Mono>,
     last_ping: u64,
     silent: bool,
-    /// When it said that it is about to stop.
+    /// When the peer announced that it is about to stop.
     leaving: Option<Mono>,
 }
 

@@ -61,7 +61,8 @@ pub(crate) fn sites_need_upgrade(site: &str) -> Refusal {
     Refusal::new(CODE_NOT_UPGRADED, text)
 }
 
-/// Why a node may not join in its site. With `replaces`, it takes the place of its namesake.
+/// Why a node may not join in its site. With `replaces`, the node replaces the member with the same
+/// name.
 pub(crate) fn join_objection(layout: &Layout, role: &Role, replaces: bool) -> Option<Refusal> {
     let (name, site) = (&role.name, role.site());
     if site != SITE_DEFAULT && !layout.supports(Capability::Sites) {

@@ -22,7 +22,7 @@ pub(crate) type Unheard = BTreeMap<NodeId, WalPosition>;
 #[derive(Debug)]
 pub(super) struct Witnesses {
     unheard: Unheard,
-    /// What some of those remember, until it is judged.
+    /// The positions that unheard members have since reported for this node, until they are judged.
     answers: BTreeMap<NodeId, WalPosition>,
     /// The newest record of `unheard`.
     stored: Seq,

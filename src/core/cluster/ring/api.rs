@@ -69,7 +69,7 @@ pub enum Command {
     RemoveSite {
         /// The site's name.
         site: String,
-        /// Whether it is dead, and is removed at once as by [`Command::ForceRemove`].
+        /// Whether the site is dead, and is removed at once as by [`Command::ForceRemove`].
         force: bool,
     },
 }
@@ -107,11 +107,11 @@ pub struct Plan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SitePlan {
-    /// Its name.
+    /// The site's name.
     pub name: String,
-    /// Its replication factor now.
+    /// The site's replication factor now.
     pub before: u8,
-    /// Its replication factor afterwards; 0 if it is removed.
+    /// The site's replication factor afterwards; 0 if it is removed.
     pub after: u8,
 }
 
@@ -119,17 +119,17 @@ pub struct SitePlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberPlan {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its zone.
+    /// The member's zone.
     pub zone: String,
-    /// Partitions that it owns now.
+    /// Partitions that the member owns now.
     pub before: u16,
-    /// Partitions that it owns afterwards.
+    /// Partitions that the member owns afterwards.
     pub after: u16,
-    /// Partitions that it receives.
+    /// Partitions that the member receives.
     pub receives: u16,
-    /// Its site.
+    /// The member's site.
     #[serde(default)]
     pub site: String,
 }
@@ -174,15 +174,15 @@ pub struct Status {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SiteStatus {
-    /// Its name.
+    /// The site's name.
     pub name: String,
-    /// Its replication factor; 0 until an operator sets one.
+    /// The site's replication factor; 0 until an operator sets one.
     pub replicas: u8,
-    /// How many members it has.
+    /// The number of members in the site.
     pub members: u16,
-    /// How many of them can be reached.
+    /// How many members of the site can be reached.
     pub reachable: u16,
-    /// How many of them vote on layouts.
+    /// How many members of the site vote on layouts.
     pub voters: u16,
     /// The fewest complete copies that any key has on its members that can be reached.
     pub copies: u8,
@@ -196,7 +196,7 @@ pub struct SiteStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChangeStatus {
-    /// What it does, such as "n4 joins, n2 leaves".
+    /// What the change does, such as "n4 joins, n2 leaves".
     pub what: String,
     /// "copying" while new owners receive data, then "handing over".
     pub phase: String,
@@ -210,24 +210,25 @@ pub struct ChangeStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Its zone.
+    /// The member's zone.
     pub zone: String,
     /// "owner", "standby" (waits for `cluster add`), "queued", "joining" or "leaving".
     pub state: String,
-    /// Whether it votes on layouts.
+    /// Whether the member votes on layouts.
     pub is_voter: bool,
-    /// Partitions for which it serves reads.
+    /// Partitions for which the member serves reads.
     pub partitions: u16,
-    /// Replicas that it is rebuilding or receiving, by its last report.
+    /// Replicas that the member is rebuilding or receiving, by its last report.
     pub rebuilding: u16,
-    /// Partitions that it no longer owns and has not deleted yet, by its last report.
+    /// Partitions that the member no longer owns and has not deleted yet, by its last report.
     pub leftover: u16,
-    /// Whether it lacks writes that it missed or cannot vote yet, so no other replica should stop.
+    /// Whether the member still lacks writes or cannot vote yet. No other replica should stop
+    /// meanwhile.
     #[serde(default)]
     pub is_catching_up: bool,
-    /// Its site.
+    /// The member's site.
     #[serde(default)]
     pub site: String,
 }

@@ -36,7 +36,7 @@ struct Submitted {
     id: u64,
     command: Command,
     left_ms: u32,
-    /// When its time is up; set at the first step.
+    /// The command's deadline, which is set at the first step.
     until: Option<Mono>,
     /// What was proposed. It is proposed again unchanged until its epoch is decided.
     prepared: Option<Prepared>,
@@ -122,7 +122,8 @@ impl Driver {
         let now = cx.now.mono;
         let since = self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
         self.due = is_due.then_some((layout.epoch, since));
-        // A node cannot adopt its removal from its own ballot, so it leaves that link to others.
+        // A node cannot adopt its removal from its own ballot, so it leaves that proposal to other
+        // nodes.
         let is_proposer = |node: NodeId| cx.is_up(node) && !layout.expels_next(node);
         let before = layout.roles.keys().take_while(|&&node| node < cx.me);
         let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;

@@ -18,11 +18,11 @@ use crate::limits::PARTITIONS_MAX;
 pub struct Report {
     /// The ring epoch that every shard of the member has reached.
     pub(super) epoch: u32,
-    /// Partitions that it has yet to receive or hand over in that epoch.
+    /// Partitions that the member has yet to receive or hand over in that epoch.
     pub(super) pending: u16,
-    /// What keeps it from doing its part.
+    /// What keeps the member from doing its part of a ring change.
     pub(super) obstacle: Obstacle,
-    /// Partitions that it no longer owns and has not deleted yet.
+    /// Partitions that the member no longer owns and has not deleted yet.
     pub(super) leftover: u16,
     /// A bit for each partition that it is rebuilding; empty if there is none.
     rebuilding: Vec<u8>,
@@ -56,11 +56,13 @@ enum ObstacleForm {
 pub(crate) enum Obstacle {
     #[default]
     None,
-    /// It is leaving and still holds hints. This hides the others, because it delays the next link.
+    /// The member is leaving and still holds hints. This obstacle hides the others, because it
+    /// delays the next layout.
     HoldsHints,
     DiskFull,
     MemoryFull,
-    /// It lacks writes that it missed, or cannot vote in some log. Sent only from level 4 on.
+    /// The member lacks writes that it missed, or cannot vote in some log. Sent only from level 4
+    /// on.
     Behind,
 }
 
@@ -143,7 +145,7 @@ impl Report {
         u16::try_from(count).unwrap_or(u16::MAX)
     }
 
-    /// Its encoded size, about.
+    /// The approximate size of the encoded report.
     pub(in crate::cluster) fn bytes(&self) -> usize {
         16 + self.rebuilding.len() + self.room.map_or(0, |_| size_of::<Room>())
     }

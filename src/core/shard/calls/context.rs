@@ -122,7 +122,7 @@ impl Context<'_> {
         }
     }
 
-    /// The same for a consensus message, without copying a whole [`Message`] in the usual case.
+    /// Sends a consensus message, without copying a whole [`Message`] in the usual case.
     pub(crate) fn send_consensus(&mut self, depends_on: Seq, to: NodeId, envelope: Box<Envelope>) {
         if self.view.is_me(to) || self.view.ring_epoch() > 0 {
             self.send(depends_on, to, Message::Consensus(envelope));
@@ -222,7 +222,7 @@ impl Context<'_> {
         self.park_in(token, waiting, Queue::Record);
     }
 
-    /// The same in either queue. If too many inputs wait, this one is refused.
+    /// Parks an input in `queue`. The input is refused if too many are waiting.
     pub(crate) fn park_in(&mut self, token: Token, waiting: Waiting, queue: Queue) {
         let left_ms = match &waiting {
             Waiting::Client { request, .. } => request.left_ms,
@@ -263,7 +263,8 @@ impl Context<'_> {
         )
     }
 
-    /// The path of a request that another one makes on its own behalf. It never skips an idle log.
+    /// The path of an internal request, which is made on behalf of another request. It never skips
+    /// an idle log.
     pub(crate) fn plan_internal(&self, request: &Request) -> Path {
         self.plan(request, &|_| false)
     }

@@ -34,7 +34,7 @@ pub(crate) struct Held {
 pub(crate) enum HeldRequest {
     /// A read, page or count that has not run.
     Read(Box<Message>),
-    /// A write that is stored by this put.
+    /// The acknowledgement of a write, with the put that stores the write.
     Ack(CallId, Seq),
 }
 

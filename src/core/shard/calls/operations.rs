@@ -20,7 +20,8 @@ use crate::time::Mono;
 
 /// A request or a background job that waits for other shards.
 pub(crate) trait Operation: ShardState {
-    /// The state of its feature, which the router lends it with each event; `()` if it needs none.
+    /// The state of the operation's feature, which the router passes with each event; `()` if none
+    /// is needed.
     type Owner: Any;
 
     /// The time of the next [`Event::Timer`].
@@ -51,7 +52,7 @@ pub(crate) enum Event {
 
 /// An [`Operation`] of any type, as the router sees it.
 pub(crate) trait AnyOperation: ShardState {
-    /// The type of its [`Operation::Owner`].
+    /// The type of the operation's [`Operation::Owner`].
     fn owner(&self) -> TypeId;
 
     /// Handles an event, and returns the operation to the table unless it has ended.

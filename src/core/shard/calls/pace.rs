@@ -167,7 +167,7 @@ impl Context<'_> {
         let [read, mut vote, write, page, search] =
             pace.nodes.get(&node).map_or([0; KINDS], |it| it.delays.map(|peak| peak.get(now)));
         if self.view.is_me(node) {
-            // A disk that has stalled is no excuse.
+            // A stalled disk does not count as busy.
             vote = if self.stalled_since().is_some() { 0 } else { vote.max(self.disk_wait_ms()) };
         }
         let delay_ms = match work {

@@ -18,7 +18,7 @@ use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::consensus::{Ballot, EntryId};
 
-/// About the memory of a page besides its contents: its slot, and the headers of its buffers.
+/// The approximate memory of a page besides its contents: its slot, and the headers of its buffers.
 const SLOT_BYTES: usize = 384;
 
 /// The pages that a round writes; `None` deletes one.

@@ -28,7 +28,8 @@ const KEPT_BYTES_MAX: usize = 32 * 1024;
 /// Pages by their ids; `None` is one that does not exist.
 pub(super) type Pages = BTreeMap<PageId, Option<Bytes>>;
 
-/// The pages that one request has found cold. It keeps them, so that it cannot miss them again.
+/// The pages that one request had to read from the disk. The request keeps them, so that they
+/// cannot be evicted before it runs again.
 #[derive(Debug, Default)]
 pub(super) struct ColdPages {
     wanted: BTreeSet<PageId>,

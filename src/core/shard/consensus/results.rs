@@ -387,7 +387,7 @@ impl<'a> RoundResults<'a> {
                 return self.carried.push((id, encode(reply)));
             }
         }
-        // A coordinator acts on one reply only, so its retry gets the whole of it.
+        // A coordinator acts on one reply only, so its retry gets the complete reply.
         let for_retries = commands::reply_for_retries(command, reply).filter(|_| id.is_given());
         let reply = encode(for_retries.as_ref().unwrap_or(reply));
         let result = StoredResult { kind: kind(command), fingerprint: fingerprint(command), reply };

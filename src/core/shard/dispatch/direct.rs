@@ -27,7 +27,7 @@ pub trait Direct {
     /// Whether the keys of a bucket may be used directly. The other methods rely on this.
     fn admits(&mut self, now: Now, bucket: BucketId) -> bool;
 
-    /// The epoch of its layout.
+    /// The epoch of the shard's layout.
     fn epoch(&self) -> Option<u64>;
 
     /// Whether a key of this name belongs to this shard. That is known without hashing it.

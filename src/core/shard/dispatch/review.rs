@@ -13,7 +13,7 @@ pub struct ShardStatus {
     /// The conditions that hold for any of its replicas, except those that the ring reports.
     pub(crate) conditions: Vec<Condition>,
     pub(crate) has_stalled_log: bool,
-    /// Whether any of its replicas has ever stored a write.
+    /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
     /// While a put waits too long for the disk: the newest durable put, and when the wait began.
     pub disk_wait: Option<(Seq, Mono)>,

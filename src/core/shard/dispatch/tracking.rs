@@ -15,7 +15,8 @@ impl Shard {
         self.features.redis.tracking.get_or_insert_default().change(subscriber, interest);
     }
 
-    /// Call it after every turn, before any connection decodes a command.
+    /// Takes the invalidations for tracking clients. Call this after every turn, before any
+    /// connection decodes a command.
     #[inline]
     pub fn take_invalidations(&mut self) -> Option<BTreeMap<Subscriber, Invalidation>> {
         let all = self.features.redis.tracking.as_mut()?.take_invalidations();

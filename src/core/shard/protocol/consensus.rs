@@ -395,7 +395,7 @@ impl LogEntry {
         Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
     }
 
-    /// Bytes of its keys and values.
+    /// Bytes of the entry's keys and values.
     pub(crate) fn bytes(&self) -> usize {
         self.items.iter().map(|item| item.key.bytes.len() + payload_bytes(&item.object)).sum()
     }

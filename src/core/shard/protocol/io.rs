@@ -50,7 +50,7 @@ pub enum Input {
     },
     /// Every put at or below this is on stable storage.
     Durable {
-        /// The newest such put.
+        /// The newest durable put.
         upto: Seq,
     },
     /// The control plane published a new view.

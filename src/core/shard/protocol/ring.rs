@@ -19,7 +19,7 @@ pub enum RingMessage {
     Clock {
         /// The partition.
         partition: PartitionId,
-        /// Its clock.
+        /// The sender's clock of the partition.
         clock: PartitionClock,
         /// Whether the replica has no room for what it lacks. Set from feature level 5 on.
         is_full: bool,

@@ -95,7 +95,7 @@ pub(crate) enum Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestName {
     pub(crate) id: RequestId,
-    /// The token of its first key.
+    /// The token of the request's first key.
     pub(crate) token: Token,
     pub(crate) fingerprint: u64,
     /// Whether the client has sent the request before.
@@ -114,7 +114,7 @@ impl Step {
         matches!(self.action, Action::Prepare { .. } | Action::Commit { .. } | Action::Resolve(_))
     }
 
-    /// Bytes of its keys, values and pages.
+    /// Bytes of the step's keys, values and pages.
     pub(crate) fn bytes(&self) -> usize {
         let carried = if let Action::Prepare { part, .. } = &self.action {
             part.bytes()
@@ -128,7 +128,7 @@ impl Step {
 }
 
 impl Part {
-    /// Bytes of its values and pages.
+    /// Bytes of the part's values and pages.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |it: &KeyUse| match &it.change {
             Some(Change::Store { value, .. }) => value.payload.len(),

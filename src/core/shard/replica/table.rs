@@ -177,7 +177,7 @@ pub struct Batch {
 /// and with every part, all parts of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The same in every part, and in no other batch of this process.
+    /// Identifies the batch within this process. All its parts have the same id.
     pub id: u64,
     /// Number of parts, one per shard that takes part.
     pub parts: u16,

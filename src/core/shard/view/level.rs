@@ -62,7 +62,8 @@ impl Demand {
         }
     }
 
-    /// Whether it always asks what an entry of the consensus log gives: one majority, and no more.
+    /// Whether this demand is always exactly one majority, which an entry of the consensus log
+    /// meets.
     pub(crate) fn is_simple_majority(self) -> bool {
         self.number.is_none() && matches!(self.level, Consistency::Sloppy | Consistency::Quorum)
     }

@@ -95,7 +95,8 @@ impl ShardView {
         Some(ReplicaSet::new(self.layout()?.table.get(usize::from(id.0))?))
     }
 
-    /// The same without a copy; empty in those cases.
+    /// The replica set of a partition, borrowed. Empty without a layout, or if the partition is not
+    /// in the ring.
     pub(crate) fn replicas(&self, id: PartitionId) -> &[NodeId] {
         self.layout().and_then(|it| it.table.get(usize::from(id.0))).map_or(&[], |set| set)
     }

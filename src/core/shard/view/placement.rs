@@ -44,7 +44,7 @@ impl ShardView {
             .try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
     }
 
-    /// The same for the keys of a transaction across partitions.
+    /// Checks the placement of the keys of a transaction across partitions.
     pub(crate) fn check_step_placement(&self, keys: &[Key]) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
         keys.iter().try_for_each(|key| {

@@ -129,7 +129,7 @@ impl<'a> Quorum<'a> {
         self.size
     }
 
-    /// Whether it overlaps every majority of the replicas that count.
+    /// Whether this quorum overlaps every majority of the replicas that count.
     pub(crate) fn is_majority(self) -> bool {
         self.size >= Self::within(self.scope, Demand::MAJORITY, self.replicas).size
     }
@@ -223,8 +223,9 @@ impl<'a> Quorum<'a> {
         Err(group.unavailable(view, group.count(|node| view.reaches(node))))
     }
 
-    /// The same for a plain write, which needs a joint quorum during a ring change. At `sloppy`,
-    /// fallback nodes count too for replicas of this site, provided that one replica is reachable.
+    /// Checks that enough replicas are reachable for a plain write, which needs a joint quorum
+    /// during a ring change. At `sloppy`, fallback nodes count too for replicas of this site,
+    /// provided that one replica is reachable.
     pub(crate) fn check_writable(self, view: &'a ShardView, id: PartitionId) -> Result<(), Fault> {
         let reaches = |node| view.reaches(node);
         for set in self.joint_with(view.joint_replicas(id)).sets() {
@@ -246,15 +247,16 @@ impl<'a> Quorum<'a> {
         unavailable(self.size, answered, &unreachable.map(problem).collect::<Vec<_>>())
     }
 
-    /// Whether it counts as the second quorum of a joint one. A site that has just gained its first
-    /// replicas has none in the old set. One that is about to lose its last has none in the new
-    /// set, and a write that it acknowledged alone could miss the copy.
+    /// Whether this quorum is required as the second half of a joint quorum. A site that has just
+    /// gained its first replicas has none in the old set. A site that is about to lose its last
+    /// replicas has none in the new set, and a write that only this site acknowledged could miss
+    /// the copy.
     pub(crate) fn binds_jointly(self) -> bool {
         let is_leaving = |view: &ShardView| self.demand.is_write && view.is_losing_replicas();
         self.has_members() || matches!(self.scope, Scope::Site(view, _) if is_leaving(view))
     }
 
-    /// Whether it has one replica set and ignores sites, as nearly every quorum does.
+    /// Whether this quorum has one replica set and ignores sites, as nearly every quorum does.
     fn is_flat(self) -> bool {
         matches!(self.scope, Scope::All) && self.joint.is_none()
     }

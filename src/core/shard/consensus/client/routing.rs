@@ -41,8 +41,8 @@ impl Consensus {
     }
 }
 
-/// Whether a write must skip the log, where it would wait for an intent in spite of its level. On a
-/// lone replica even `one` is a majority.
+/// Whether a write must skip the log, where it would wait for an intent although its consistency
+/// level needs no majority. On a lone replica even `one` is a majority.
 fn passes_lock(cx: &Context<'_>, request: &Request, place: &KeyPlacement) -> bool {
     let owned = cx.partitions.owned(place.partition).zip(request.op.key());
     owned.is_some_and(|(owned, key)| owned.locks.cover(Keys::At(key.token)))

@@ -41,7 +41,7 @@ pub(crate) struct Staged {
 pub(crate) struct StagedWrite {
     pub(crate) key: Key,
     pub(crate) object: Object,
-    /// The pages of its value. They need an owner even if the value has expired already.
+    /// The pages of the written value. They need an owner even if the value has expired already.
     generation: Option<Generation>,
     /// Until this time, only a delete can remove the value that the transaction has read. It is 0
     /// if the write does not depend on a value, or is a sibling of concurrent deletes.

@@ -89,7 +89,7 @@ impl Acceptor {
         }
     }
 
-    /// Gives up its vote, durably: the record may say less than this replica once promised.
+    /// Durably gives up the right to vote, because the stored record may lack earlier promises.
     pub(crate) fn lose(&mut self, env: &mut Env<'_, '_>) {
         if !self.state.is_lost && !planted(Bug::LogVoteAfterLoss) {
             self.state.is_lost = true;
@@ -98,7 +98,7 @@ impl Acceptor {
         }
     }
 
-    /// Takes its vote back under a ballot that presented its ticket.
+    /// Regains the right to vote, under a ballot that has presented this replica's ticket.
     pub(crate) fn readmit(&mut self, env: &mut Env<'_, '_>, ballot: Ballot) {
         sometimes!("a replica that had lost its log record got its vote back");
         self.state.is_lost = false;

@@ -240,7 +240,7 @@ impl ConsensusLog {
         let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
         let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
         let mut items = entries.flat_map(|entry| &entry.items);
-        // A vote that is still being read from the disk may have such writes.
+        // A vote that is still being read from the disk may have unapplied writes to the bucket.
         self.replica.is_none()
             || items.any(|it| {
                 it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot))

@@ -73,7 +73,7 @@ impl State {
         Some(Self { promised, vote, is_lost: reader.take()?, has_guards: !reader.bytes.is_empty() })
     }
 
-    /// The object of its record below feature level 5.
+    /// Encodes the state as it is stored below feature level 5.
     pub(super) fn to_postcard(&self) -> Object {
         let bytes = STATE_BYTES_LIKELY + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
         let payload = postcard::to_extend(self, Vec::with_capacity(bytes))

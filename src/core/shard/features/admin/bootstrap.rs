@@ -20,7 +20,7 @@ pub(crate) struct Bootstrap {
     pub(crate) is_awaited: bool,
     /// In arrival order, each with its deadline.
     waiting: Vec<(Deadline, Ticket, Box<Request>)>,
-    /// The earliest of those deadlines.
+    /// The earliest deadline of the waiting requests.
     pub(crate) deadline: Option<Mono>,
 }
 

@@ -11,7 +11,7 @@ use crate::shard::features::changes::FeedBarrier;
 use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::Origin;
 
-/// A request's question with its broadcast and its time, if it is about a cut.
+/// If a request is about a cut, returns its question, its broadcast and its remaining time.
 #[inline]
 pub(crate) fn asked(request: &Request) -> Option<(CutQuestion, &Broadcast, u32)> {
     let Op::Conditional(command) = &request.op else { return None };

@@ -59,7 +59,7 @@ pub(super) enum Format {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Column {
     actor: Actor,
-    /// Whether its number counts the events of retired actors.
+    /// Whether the column's number counts the events of retired actors.
     is_retirement: bool,
     has_gaps: bool,
 }

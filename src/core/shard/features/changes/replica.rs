@@ -180,7 +180,8 @@ impl PollOp {
         }
     }
 
-    /// Reads what it can, and answers once nothing is awaited or its time is up.
+    /// Starts as many reads as allowed, and answers once none is pending or the deadline has
+    /// passed.
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>, journal: &mut Journal) -> Next<Self> {
         while self.started < self.changed.len() && self.awaited < READS_MAX && !self.is_full() {
             let index = self.started;

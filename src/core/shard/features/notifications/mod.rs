@@ -65,7 +65,7 @@ impl Notifier {
         self.expiries.as_ref()?.deadline()
     }
 
-    /// The memory of its timers, in bytes.
+    /// The memory of the expiry timers, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.expiries.as_ref().map_or(0, Expiries::memory_bytes)
     }

@@ -175,7 +175,7 @@ impl BlockingOp {
         }
     }
 
-    /// A client that is waiting already sits out an election or a moment of overload.
+    /// A client that is already blocked keeps waiting through an election or a brief overload.
     fn on_fault(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
         let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
         if self.has_waited && is_passing && !self.timeout().has_passed(cx.now.mono) {

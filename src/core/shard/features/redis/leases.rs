@@ -157,12 +157,13 @@ impl Operation for RenewalOp {
 }
 
 impl Grants {
-    /// Call it as early as possible after a start. Returns when inherited leases expire.
+    /// Returns when the leases that were granted before a restart expire. Call this as early as
+    /// possible after a start.
     pub(crate) fn note_running(&mut self, now: Mono) -> Mono {
         *self.inherited_until.get_or_insert(now.plus_ms(GRANT_MS))
     }
 
-    /// A subscription that its connection has already is announced too, but counts only once.
+    /// A repeated subscription of a connection is announced again, but counted only once.
     pub(super) fn on_subscribe(&mut self, topic: &Topic, is_new: bool) {
         self.made += 1;
         for bit in filter::bits(topic) {

@@ -76,8 +76,8 @@ impl Redis {
         self.scripts.bytes
     }
 
-    /// Gives a request to a log the sources that its coordinator has left out, if they are cached
-    /// here, and caches those that it carries.
+    /// Fills in the script sources that a coordinator has left out of a log request, if they are
+    /// cached here. Caches the sources that the request carries.
     #[inline]
     pub(crate) fn attach_scripts(&mut self, envelope: &mut Envelope) {
         if let Body::Submit { job, .. } | Body::Resubmit { job, .. } = &mut envelope.body {

@@ -405,7 +405,8 @@ impl TransactionOp {
         }
     }
 
-    /// Runs the transaction, and starts the batch of its writes. Returns its result if it has none.
+    /// Runs the transaction, and starts the batch of its writes. If there are no writes, returns
+    /// the result.
     fn run_here(
         &mut self,
         cx: &mut Context<'_>,
@@ -432,7 +433,7 @@ impl TransactionOp {
                 return Err(fault);
             }
             Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
-            // Its retry could begin with another key, and so miss the first result.
+            // A retry of the script could begin with another key, and so miss the first result.
             Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
                 return Err(Fault::NotSupported {
                     what: String::from("a request id on a script that declares none of its keys"),
@@ -463,7 +464,8 @@ impl TransactionOp {
                 (Effect::Delete, Some(read)) => {
                     deletions.push(Deletion { key, context: read.context.clone() });
                 }
-                // Its expiry has passed during the reads. An expired value deletes too.
+                // The key's expiry has passed during the reads. Writing an expired value deletes
+                // the key.
                 (Effect::Delete, None) => {
                     items.push(Item { expiry: Expiry::At(1), ..Item::new(key, "") });
                 }

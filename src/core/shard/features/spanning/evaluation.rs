@@ -254,7 +254,8 @@ impl Run<'_, '_> {
         Ok(Change::Store { value: KeyValue { kind, payload, expiry_ms }, keeps_value })
     }
 
-    /// Pages stay in their partition, so a collection that leaves it needs new ones.
+    /// Pages stay in their partition, so a collection that moves to another partition needs new
+    /// pages.
     fn copy(&mut self, mut collection: Paged) -> Result<Paged, Stop> {
         let kind = collection.kind();
         self.moved_bytes += collection.bytes();

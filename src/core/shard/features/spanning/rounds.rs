@@ -71,7 +71,7 @@ pub(super) struct Rounds {
 struct Participant {
     permit: Permit,
     may_have_intent: bool,
-    /// The weight of its step in flight.
+    /// The size of the step in flight to this participant.
     sent_bytes: usize,
     /// When the current attempt last sent a step there.
     contacted: Option<Mono>,

@@ -49,7 +49,8 @@ struct Node {
 #[derive(Debug, Default)]
 struct Lease {
     next: Update,
-    /// Counts of updates: those sent, those in effect, and those up to the last with prefixes.
+    /// The numbers of updates that were sent, that are in effect, and that were sent up to the last
+    /// one with prefixes.
     sent: u64,
     confirmed: u64,
     required: u64,

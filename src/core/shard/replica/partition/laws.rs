@@ -40,14 +40,15 @@ enum Step {
     Delete,
     Renew(u64),
     Purge,
-    /// It applies the one entry of the log, or deletes the key and the round of that entry.
+    /// The replica applies the one entry of the log, or deletes the key and the round of that
+    /// entry.
     Decide,
     DeleteRound,
     /// The writes of a convergent set.
     Add,
     Remove,
     Extend(u64),
-    /// It gets the events that it lacks from another replica.
+    /// The replica gets the events that it lacks from another replica.
     Sync(usize),
     /// A coordinator has read it and another replica, and repairs it.
     Repair(usize),

@@ -28,7 +28,7 @@ const ITEM_BYTES: usize = 40;
 pub(crate) struct MemberCounts {
     /// By the token of the collection's first chunk.
     counts: BTreeMap<Token, Box<MemberCount>>,
-    /// The same tokens by their last use.
+    /// The tokens of `counts`, by their last use.
     by_use: BTreeMap<u64, Token>,
     bytes: usize,
 }

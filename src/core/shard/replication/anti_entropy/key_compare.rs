@@ -299,7 +299,7 @@ impl KeyCompareOp {
         }
         let object = match answer {
             ReadAnswer::Object(object) => object,
-            // Its surviving data, which makes no further causal claim.
+            // The replica's surviving data, which makes no further causal claim.
             ReadAnswer::Unknown(left)
                 if self.only.is_some() || self.rebuilding.contains(&replica) =>
             {
@@ -329,7 +329,7 @@ impl KeyCompareOp {
     ) -> Next<Self> {
         let group = request_index / REQUESTS_PER_GROUP;
         if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
-            // One damaged record refuses the whole message, so they go one by one.
+            // One damaged record gets the whole message refused, so the keys are sent one by one.
             self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::CorruptRecord)));
         } else if self.merging.remove(&group).is_none() {
             return Some(self);
@@ -348,8 +348,8 @@ impl KeyCompareOp {
         self.group
     }
 
-    /// Writes, as one put, the differing keys that are absent here and of which the replica that
-    /// listed its values knows as much as any other. The rest are read one by one.
+    /// Copies listed values in one put. A key is copied if it is absent here and the source knows
+    /// as much about it as any other replica. The remaining keys are read one by one.
     fn copy_listed(&mut self, cx: &mut Context<'_>, anti_entropy: &AntiEntropy) {
         let Some(owned) = cx.partitions.owned_mut(self.partition) else { return };
         let mut clock = self.known.bases();
@@ -360,7 +360,8 @@ impl KeyCompareOp {
             return;
         };
         if !source.is_complete {
-            // A copy that was interrupted passes the keys that it has, and then meets missing ones.
+            // A resumed copy first passes the keys that are already here, and then meets missing
+            // ones.
             let missing = source.items.keys().filter(|key| !mine.items.contains_key(key)).count();
             self.is_bulk = self.may_be_bulk
                 && !self.rebuilding.contains(&SOURCE)

@@ -21,7 +21,7 @@ pub struct Divergence {
 /// The lag of one other replica of a partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeerLag {
-    /// The events that it lacks, apart from those that are on their way.
+    /// The events that the peer lacks, apart from those that are on their way.
     missing: u64,
     /// This replica's number of events at the last count, if the peer did not answer then.
     silent_at: Option<u64>,

@@ -20,10 +20,10 @@ pub(super) struct List {
 }
 
 impl List {
-    /// Whether its replica holds a version of a key that this one lacks, has superseded a version
-    /// that this one holds, or has a context that no clock covers. The last case arises when a
-    /// client that had seen more than its leader deletes the key. With only the delete's dot, the
-    /// deleted value would survive here or be resurrected.
+    /// Whether the listed replica holds a version of a key that the local replica lacks, has
+    /// superseded a version that the local replica holds, or has a context that no clock covers.
+    /// The last case arises when a client that had seen more than its leader deletes the key. With
+    /// only the delete's dot, the deleted value would survive here or be resurrected.
     pub(super) fn knows_more(
         &self,
         key: &Key,

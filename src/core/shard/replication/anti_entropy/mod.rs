@@ -64,8 +64,8 @@ const RETRY_MS: u64 = 2_000;
 const EXCHANGES_MAX: usize = 64;
 /// Maximum concurrent key comparisons. Each keeps a listing of 1,000 keys per replica in memory.
 const COMPARISONS_MAX: usize = 2;
-/// The same while whole partitions are copied. Each comparison mostly waits for a round trip or an
-/// fsync, and holds one page of values.
+/// The limit on concurrent comparisons while whole partitions are copied. Each comparison mostly
+/// waits for a round trip or an fsync, and holds one page of values.
 const TRANSFERS_MAX: usize = 8;
 
 /// After showing one peer that it is behind, a replica waits this many milliseconds before showing
@@ -114,8 +114,8 @@ pub(crate) struct AntiEntropy {
     requested: BTreeMap<PartitionId, NodeId>,
     /// The comparison that has just ended, until [`AntiEntropy::take_finished`].
     finished: Option<FinishedComparison>,
-    /// Tokens that were repaired without a member that was given up. If it returns, it may be the
-    /// only one that knows of a delete, so they are repaired again.
+    /// Tokens that were repaired without a member that was given up. If that member returns, it may
+    /// be the only one that knows of a delete, so they are repaired again.
     provisional: BTreeSet<Token>,
 
     pub(crate) divergence: Divergence,
@@ -138,7 +138,7 @@ struct Attempts {
 #[derive(Debug)]
 pub(crate) struct FinishedComparison {
     pub(crate) partition: PartitionId,
-    /// The replicas that it was copied from, if the comparison was a transfer.
+    /// The replicas that the partition was copied from, if the comparison was a transfer.
     pub(crate) sources: Option<Vec<NodeId>>,
 }
 
@@ -146,12 +146,13 @@ pub(crate) struct FinishedComparison {
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "the flags are independent of one another")]
 struct PeerState {
-    /// When they last compared their clocks.
+    /// When the two replicas last compared their clocks.
     compared: Option<Mono>,
     clock_delay: ClockDelay,
     /// The event count at which the two were found equal.
     equal: Option<u64>,
-    /// When they were last found equal, in milliseconds since the Unix epoch; 0 means never.
+    /// When the two replicas were last found equal, in milliseconds since the Unix epoch; 0 means
+    /// never.
     equal_ms: u64,
     /// Number of this replica's events that the peer is known to have.
     known: u64,
@@ -166,7 +167,7 @@ struct PeerState {
     is_backlogged: bool,
     /// When the last complete push finished.
     sent: Option<Mono>,
-    /// Whether it said that it is rebuilding.
+    /// Whether the peer said that it is rebuilding.
     is_rebuilding: bool,
     /// The comparisons that [`AntiEntropy::merge_keys`] has begun, and whether one has finished.
     merge_attempts: u8,
@@ -406,7 +407,7 @@ impl AntiEntropy {
             for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
                 let pair = (owned.id(), node);
                 let peer_state = self.pairs.entry(pair).or_default();
-                // They may have been found equal before this start had its actor.
+                // The replicas may have been found equal before this start had its actor.
                 let must_agree = next.is_some() && peer_state.agreed_retirement != next;
                 if peer_state.equal != Some(*events)
                     || must_agree && !peer_state.is_rebuilding

@@ -24,7 +24,7 @@ use crate::time::Mono;
 
 /// Maximum messages in flight.
 const WINDOW: usize = 8;
-/// The same towards another site: up to 4 MiB for each round trip.
+/// The window of a push to another site: up to 4 MiB for each round trip.
 const REMOTE_WINDOW: usize = 64;
 /// Maximum keys per message.
 const KEYS_MAX: usize = 32;

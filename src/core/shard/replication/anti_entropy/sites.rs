@@ -38,7 +38,8 @@ const PATIENCE_MS: u64 = 2_000;
 const WRITES_PER_MS: u64 = 4;
 /// ... up to this many milliseconds.
 const PATIENCE_MS_MAX: u64 = 60_000;
-/// Rounds that it takes to notice a silent link. What was sent in them is probably lost.
+/// The number of rounds until a silent link is noticed. Messages sent in those rounds are probably
+/// lost.
 const UNNOTICED_ROUNDS: usize = 3;
 /// Maximum clock exchanges per round with sites that lag, in addition to the usual ones.
 const URGENT_EXCHANGES_MAX: usize = 256;
@@ -50,7 +51,7 @@ pub(crate) type SiteLags = BTreeMap<String, SiteLag>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteLag {
     pub(crate) writes: u64,
-    /// When it began to lack them.
+    /// When the lag began.
     pub(crate) since: Mono,
 }
 
@@ -69,7 +70,7 @@ pub(super) struct Sites {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Remote {
     lag: Option<SiteLag>,
-    /// When its clock first showed a lag that has not been pushed since.
+    /// When the remote replica's clock first showed a lag that has not been pushed since.
     found: Option<Mono>,
     /// One of the events that its last clock lacked, and when the newest of those was written.
     sample: Option<(Dot, Mono)>,
@@ -106,7 +107,8 @@ impl Remote {
         }
     }
 
-    /// Takes its clock, which `lacks` so many events. Those that are on their way do not count.
+    /// Handles the remote replica's clock, which is missing `lacks` events. Events in flight do not
+    /// count.
     pub(super) fn on_clock(
         &mut self,
         clock: &PartitionClock,
@@ -210,7 +212,7 @@ impl AntiEntropy {
             let peer = self.peer((pair.0, node));
             peer.is_sending || peer.sent.is_some_and(|sent| sent.plus_ms(RETRY_MS) > now)
         };
-        // What was pushed to one of its neighbours is passed on to it.
+        // Writes that were pushed to another replica of the peer's site are passed on to the peer.
         let is_passed_on =
             holders_in(view, pair.0, view.site_of(pair.1)).into_iter().any(is_served);
         let is_first =

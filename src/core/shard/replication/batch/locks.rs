@@ -311,7 +311,7 @@ impl BatchLocks {
     }
 
     /// Writes this part, now that every shard holds its locks. If a transaction has locked one of
-    /// its keys, the report answers the `Hold`, and `call` is acknowledged once they are free.
+    /// its keys, the report answers the `Hold`, and `call` is acknowledged once the keys are free.
     pub(crate) fn on_apply(
         &mut self,
         cx: &mut Context<'_>,

@@ -50,7 +50,7 @@ use pre_read::PreReads;
 pub(crate) struct BatchOp {
     id: OperationId,
     goal: Goal,
-    /// Bytes of its keys and values.
+    /// Bytes of the batch's keys and values.
     bytes: usize,
     deadline: Deadline,
     /// The shards that take part, in ascending order.

@@ -96,7 +96,7 @@ pub(crate) struct Hints {
 /// The hints stored for one replica.
 #[derive(Debug, Default)]
 struct Target {
-    /// Indexed by their storage keys.
+    /// The hints, by their storage keys.
     hints: BTreeMap<Key, StoredHint>,
     bytes: u64,
     /// Hints delivered since this process started.
@@ -134,7 +134,7 @@ struct StoredHint {
 pub struct HintsHeld {
     /// Number of keys.
     pub hints: u64,
-    /// Their size as counted towards the limit, in bytes.
+    /// The size of the hints as counted towards the limit, in bytes.
     pub bytes: u64,
     /// Hints delivered since this process started.
     pub delivered: u64,

@@ -144,7 +144,8 @@ fn begin_avoiding(
     let key = key_of(request);
     let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
     quorum.check_reachable(cx.view)?;
-    // A strict read needs its result durable on a majority, so it asks one regardless of `r`.
+    // A strict read needs its result durable on a majority, so it asks a majority regardless of
+    // `r`.
     let durable_on = durable_on(cx.view, Demand::of_read(request), &place.replica_set);
     let needed = quorum.at_least(durable_on).size();
     let session = request.session.as_ref().filter(|_| pending_write.is_none());

@@ -41,7 +41,7 @@ pub(super) struct CatchUps {
 
 #[derive(Debug, Default)]
 struct CatchUp {
-    /// Whether it has caught up since the start, or since it was last found behind.
+    /// Whether the replica has caught up since the start, or since it was last found behind.
     is_current: bool,
     /// The replicas that have told their position since then.
     heard: BTreeSet<NodeId>,

@@ -15,7 +15,7 @@ const WAIT_MS: u64 = 2_000;
 /// What one replica has learned since its node started or was last in a minority.
 #[derive(Debug, Default)]
 pub(super) struct MissedWrites {
-    /// When it began to ask for clocks.
+    /// When this shard began to ask for clocks.
     since: Option<Mono>,
     /// The goal from each replica that has answered; `None` once it is reached.
     goals: BTreeMap<NodeId, Option<PartitionClock>>,

@@ -45,7 +45,7 @@ pub(super) struct Admitted {
     pub(super) needed: usize,
     /// The versions that the write supersedes.
     seen: Seen,
-    /// Its request id, if it can be retried.
+    /// The write's request id, if the write can be retried.
     pub(super) identity: Option<WriteIdentity>,
     /// The result of an earlier attempt, if this replica remembers one.
     pub(super) done: Option<Stamp>,

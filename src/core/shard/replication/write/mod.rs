@@ -63,7 +63,8 @@ pub(crate) struct WriteOp {
     written: Written,
     /// The result of the Redis command that a convergent write was made from.
     result: Option<Box<Evaluated>>,
-    /// The other holders. Its timer says when to stop relying on the relays in other sites.
+    /// The other holders. The collector's timer says when to stop relying on the relays in other
+    /// sites.
     replicas: Collector,
     locked: LockedReplicas,
     /// The locks that the write has met at this replica.
@@ -92,7 +93,7 @@ pub(crate) struct Goal {
 /// The versions of a key that a write meets at its leader.
 pub(crate) struct Versions {
     pub(crate) object: Object,
-    /// The put that they depend on.
+    /// The put that these versions depend on.
     pub(crate) depends_on: Seq,
 }
 

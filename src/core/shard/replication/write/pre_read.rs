@@ -65,7 +65,7 @@ pub(crate) struct PendingWrite {
     owner: PreReadOwner,
     /// Milliseconds between the deadline of the read and that of the write.
     spare_ms: u32,
-    /// Whether its bucket is convergent.
+    /// Whether the write's bucket is convergent.
     is_convergent: bool,
     /// For an item of a batch that only nodes retry: the name that its attempts share.
     name: Option<Actor>,
@@ -367,8 +367,8 @@ impl PendingWrite {
         }
     }
 
-    /// Whether the write needs every replica's context even if their siblings agree: it removes
-    /// what it does not outrank, or one of them has its retry marker.
+    /// Whether the write needs every replica's context even if their siblings agree. That is so if
+    /// the write removes versions that it does not outrank, or if a replica has its retry marker.
     pub(crate) fn needs_contexts(&self) -> bool {
         let edit = ConvergentWrite::of(&self.request.op).map(|write| &write.edit);
         matches!(self.request.op, Op::Delete { .. })

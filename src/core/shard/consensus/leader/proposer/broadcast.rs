@@ -59,7 +59,7 @@ pub(crate) enum Activity {
 pub(super) struct SentPayload {
     serial: u64,
     at: Mono,
-    /// The time that its size adds to the timeout, in milliseconds.
+    /// The time that the payload's size adds to the timeout, in milliseconds.
     work_ms: u64,
 }
 

@@ -45,7 +45,7 @@ enum Role {
 struct Sleeper {
     /// The call that wakes the client.
     call: CallId,
-    /// The end of its lease.
+    /// The end of the blocked client's lease.
     until: Mono,
     is_ordered: bool,
 }

@@ -135,7 +135,7 @@ impl Requests {
             intents.is_locked(token, None)
                 || task.is_write() && intents.reservations.is_ahead(token, age, Holder::Command)
         };
-        // The collector skips such keys, and a snapshot may name one only to find the partition.
+        // The collector skips locked keys, and a snapshot may name one only to find the partition.
         let passes = matches!(task, Task::Sweep(_))
             || matches!(task.command(), Some(Command::Snapshot(it)) if it.ignores_value());
         !passes && tokens(task).any(is_taken)

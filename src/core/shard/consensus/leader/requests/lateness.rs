@@ -8,7 +8,7 @@ use crate::time::Mono;
 
 /// The round trips between a proposal and its replies: one to accept it, and one to apply it.
 const ENTRY_ROUND_TRIPS: u64 = 2;
-/// The most that is added for the work of busy replicas, in milliseconds.
+/// The longest allowance for the work of busy replicas, in milliseconds.
 const WORK_MS_MAX: u64 = 100;
 
 impl Waiter {

@@ -55,7 +55,8 @@ pub(super) struct Round {
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
-    /// The lock on its keys, and whether a request that has run needs one (`leader/guard.rs`).
+    /// The lock on the round's keys, and whether a request that has run needs one
+    /// (`leader/guard.rs`).
     pub(super) guard: Option<GuardId>,
     pub(super) needs_guard: bool,
 }
