@@ -321,7 +321,7 @@ pub fn digest(bytes: &[u8]) -> [u8; 32] {
 }
 
 /// Constant-time comparison: the running time does not reveal where the byte strings differ.
-pub fn equal(left: &[u8], right: &[u8]) -> bool {
+pub fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     let differing = left.iter().zip(right).fold(0, |bits, (left, right)| bits | (left ^ right));
     // Hidden from the optimiser, which could otherwise leave the loop at the first difference.
     left.len() == right.len() && std::hint::black_box(differing) == 0
@@ -458,10 +458,10 @@ mod tests {
 
     #[test]
     fn byte_strings_are_equal_when_every_byte_is() {
-        assert!(equal(b"", b""));
-        assert!(equal(b"ab", b"ab"));
-        assert!(!equal(b"ab", b"aB"));
-        assert!(!equal(b"ab", b"a"));
-        assert!(!equal(b"", b"a"));
+        assert!(constant_time_eq(b"", b""));
+        assert!(constant_time_eq(b"ab", b"ab"));
+        assert!(!constant_time_eq(b"ab", b"aB"));
+        assert!(!constant_time_eq(b"ab", b"a"));
+        assert!(!constant_time_eq(b"", b"a"));
     }
 }

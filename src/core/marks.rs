@@ -352,7 +352,7 @@ pub(crate) fn hit(place: usize) {
 pub(crate) const fn place(name: &str) -> usize {
     let mut place = 0;
     while place < NAMES.len() {
-        if equal(NAMES[place].as_bytes(), name.as_bytes()) {
+        if bytes_eq(NAMES[place].as_bytes(), name.as_bytes()) {
             return place;
         }
         place += 1;
@@ -360,7 +360,7 @@ pub(crate) const fn place(name: &str) -> usize {
     panic!("this mark is not in the table of names")
 }
 
-const fn equal(one: &[u8], other: &[u8]) -> bool {
+const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {
     let mut at = 0;
     while at < one.len() && at < other.len() && one[at] == other[at] {
         at += 1;

@@ -556,11 +556,11 @@ impl Direct for Worker {
         value: Bytes,
         context: &WriteContext,
     ) -> Result<(), Declined> {
-        self.shard.set_direct(now, (&mut self.store, &mut self.output), (key, value), context)
+        self.shard.set_direct(now, &mut self.store, &mut self.output, key, value, context)
     }
 
     fn acknowledge(&mut self, now: Now, ticket: Ticket) {
-        self.shard.acknowledge_direct(now, (&mut self.store, &mut self.output), ticket);
+        self.shard.acknowledge_direct(now, &mut self.store, &mut self.output, ticket);
     }
 }
 

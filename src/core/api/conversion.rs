@@ -11,7 +11,7 @@ pub(crate) struct Conversion {
     /// The epoch of the layout that began the stage. Requests and steps of any other are void.
     pub(crate) epoch: u64,
     pub(crate) to_single_partition: bool,
-    pub(crate) progress: Progress,
+    pub(crate) progress: ConversionProgress,
     /// Why the bucket keeps its old policy, if it does.
     pub(crate) failure: Option<String>,
     /// How often the keys of the bucket have moved.
@@ -35,7 +35,7 @@ pub(crate) enum Stage {
 
 /// How far a stage has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct ConversionProgress {
     pub(crate) cursor: Token,
     pub(crate) keys: u64,
     /// What it is waiting for.
@@ -54,7 +54,7 @@ pub(crate) enum ConversionStep {
     },
     Checkpoint {
         epoch: u64,
-        progress: Progress,
+        progress: ConversionProgress,
     },
     EndStage {
         epoch: u64,

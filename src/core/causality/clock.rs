@@ -111,10 +111,10 @@ impl PartitionClock {
 
     /// The bases as a version vector: the only part that may be used to fill an object.
     pub fn bases(&self) -> VersionVector {
-        let known = |reach: &Reach| {
-            if planted(Bug::FillBeyondBase) { reach.highest() } else { reach.base }
-        };
-        self.0.iter().map(|(actor, reach)| (*actor, known(reach))).collect()
+        if planted(Bug::FillBeyondBase) {
+            return self.0.iter().map(|(actor, reach)| (*actor, reach.highest())).collect();
+        }
+        self.0.iter().map(|(actor, reach)| (*actor, reach.base)).collect()
     }
 
     /// Whether `seen` covers every event that is known.
@@ -193,7 +193,7 @@ impl PartitionClock {
             let shared: Vec<(u64, u64)> = shared.filter(|(_, bits)| *bits != 0).collect();
             common.add_part(*actor, low.base, &shared);
         }
-        for (actor, base, above) in other.parts().filter(|it| self.is_retired(it.0)) {
+        for (actor, base, above) in other.parts().filter(|(actor, _, _)| self.is_retired(*actor)) {
             common.add_part(actor, base, above);
         }
         common
@@ -250,7 +250,8 @@ impl PartitionClock {
     /// latest of them, which hints may still name. `None` if the entry would not shrink the clock.
     pub(crate) fn retirement_before(&self, current: Actor) -> Option<Dot> {
         let actors = self.0.iter().rev().map(|entry| entry.0);
-        let mut earlier = actors.filter(|it| it.tag() == current.tag() && *it < current).skip(1);
+        let mut earlier =
+            actors.filter(|actor| actor.tag() == current.tag() && *actor < current).skip(1);
         let last = earlier.next()?;
         earlier.next().map(|_| Dot::retirement(last, self.until(last).events()))
     }
@@ -286,7 +287,13 @@ impl PartitionClock {
 
     /// The events of `last` and of the earlier actors of its node.
     pub(crate) fn until(&self, last: Actor) -> Self {
-        Self(self.0.iter().filter(|it| it.0.tag() == last.tag() && it.0 <= last).cloned().collect())
+        Self(
+            self.0
+                .iter()
+                .filter(|(actor, _)| actor.tag() == last.tag() && *actor <= last)
+                .cloned()
+                .collect(),
+        )
     }
 
     /// Each actor with its base.
@@ -303,7 +310,8 @@ impl PartitionClock {
     /// The index of the entry that covers `actor`, or else where its own entry belongs.
     fn index_of(&self, actor: Actor) -> Result<usize, usize> {
         self.0.binary_search_by_key(&actor, |entry| entry.0).or_else(|index| {
-            let next = self.0.get(index).map(|(actor, it)| Dot { actor: *actor, seq: it.base });
+            let next =
+                self.0.get(index).map(|(actor, reach)| Dot { actor: *actor, seq: reach.base });
             if next.is_some_and(|next| next.retires(actor)) { Ok(index) } else { Err(index) }
         })
     }

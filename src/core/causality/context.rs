@@ -126,7 +126,7 @@ pub fn is_same_version(one: &[u8], other: &[u8]) -> bool {
         context.vector.drop_retry_markers(|_| true);
         (context.has_unseen || context.dots.is_empty()).then_some((context.vector, partition))
     };
-    version(one).is_some_and(|it| Some(it) == version(other))
+    version(one).is_some_and(|first| Some(first) == version(other))
 }
 
 /// The token for `seen`, valid for keys of `partition`.

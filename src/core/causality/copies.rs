@@ -22,6 +22,8 @@ pub(crate) fn reconcile(left: &Object, right: &Object) -> Object {
     let is_leftover = |entry: &Entry, side: &Object, other: &Object| {
         side.has_removed_origin(entry) || has_markers && side.has_replaced(entry, other)
     };
-    merged.entries.retain(|it| !is_leftover(it, left, right) && !is_leftover(it, right, left));
+    merged
+        .entries
+        .retain(|entry| !is_leftover(entry, left, right) && !is_leftover(entry, right, left));
     merged
 }

@@ -94,7 +94,7 @@ impl VersionVector {
     pub fn get(&self, actor: Actor) -> u64 {
         let next = self.0.get(self.0.partition_point(|entry| entry.0 < actor));
         let next = next.map(|&(actor, seq)| Dot { actor, seq });
-        next.filter(|it| it.actor == actor || it.retires(actor)).map_or(0, |it| it.seq)
+        next.filter(|dot| dot.actor == actor || dot.retires(actor)).map_or(0, |dot| dot.seq)
     }
 
     /// Whether the event named by `dot` is known.

@@ -44,11 +44,10 @@ impl Overwrite {
             winner.payload.is_empty() != loser.payload.is_empty()
                 && winner.name().is_some_and(|name| loser.name() == Some(name))
         };
-        self == Self::AllValues
-            && !loser.is_part()
-            && !winner.is_copy_of(loser)
-            && !has_same_name()
-            && !planted(ExtraBug::LoserOutlivesExpiry)
+        if planted(ExtraBug::LoserOutlivesExpiry) {
+            return false;
+        }
+        self == Self::AllValues && !loser.is_part() && !winner.is_copy_of(loser) && !has_same_name()
     }
 }
 
@@ -63,10 +62,10 @@ impl Entry {
 
     /// Makes this an overwrite, if it has an expiry.
     pub(crate) fn mark_as(&mut self, overwrite: Overwrite) {
-        if self.expiry_ms != 0
-            && overwrite != Overwrite::None
-            && !planted(ExtraBug::LogLoserOutlivesExpiry)
-        {
+        if planted(ExtraBug::LogLoserOutlivesExpiry) {
+            return;
+        }
+        if self.expiry_ms != 0 && overwrite != Overwrite::None {
             let origin = self.origin();
             self.path = Bytes::from_static(overwrite.encoded());
             if let Some(origin) = origin {

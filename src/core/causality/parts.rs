@@ -69,8 +69,8 @@ impl Object {
     /// removed the other entries.
     pub(crate) fn joint_expiry_ms(&self) -> u64 {
         let expiries = || self.entries.iter().filter(|entry| entry.tag == EXPIRY_TAG);
-        let is_loser = |string: &Entry| self.strings().any(|it| it.outlasts(string));
-        let of_strings = self.strings().filter(|it| !is_loser(it)).map(|string| {
+        let is_loser = |string: &Entry| self.strings().any(|other| other.outlasts(string));
+        let of_strings = self.strings().filter(|string| !is_loser(string)).map(|string| {
             latest(expiries().filter(|expiry| expiry.has_seen(string.dot))).unwrap_or(string)
         });
         let decisive = latest(of_strings).or_else(|| latest(expiries()));
@@ -81,7 +81,8 @@ impl Object {
     pub(crate) fn expiries(&self) -> impl Iterator<Item = u64> {
         let has_parts = self.has_parts();
         let joint = (has_parts && self.has_value()).then(|| self.joint_expiry_ms());
-        let single = self.entries.iter().take_while(move |_| !has_parts).map(|it| it.expiry_ms);
+        let single =
+            self.entries.iter().take_while(move |_| !has_parts).map(|entry| entry.expiry_ms);
         single.chain(joint).filter(|&at_ms| at_ms != 0)
     }
 

@@ -41,14 +41,17 @@ impl Object {
     /// expired: a leader with a slower clock may renew that sibling, and each renewal would remove
     /// the other.
     pub(crate) fn origin_for(&self, renewed: &Entry) -> Option<Dot> {
-        (self.winner()?.hlc == renewed.hlc && !planted(ExtraBug::RenewalRevives))
-            .then(|| renewed.origin().unwrap_or(renewed.dot))
+        if planted(ExtraBug::RenewalRevives) {
+            return None;
+        }
+        (self.winner()?.hlc == renewed.hlc).then(|| renewed.origin().unwrap_or(renewed.dot))
     }
 
     /// Whether this object has removed the value that an entry renews.
     pub(crate) fn has_removed_origin(&self, entry: &Entry) -> bool {
         entry.origin().is_some_and(|origin| {
-            self.supersedes(origin) && !self.entries.iter().any(|it| it.renews_same_value(entry))
+            self.supersedes(origin)
+                && !self.entries.iter().any(|sibling| sibling.renews_same_value(entry))
         })
     }
 }

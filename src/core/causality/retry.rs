@@ -173,11 +173,13 @@ impl Object {
             return false;
         };
         // A read through the log clears the values that its leader has, which changes their names.
-        let is_attempt = |it: &&Entry| {
-            !it.dot.actor.is_log() && (it.rid == attempt.rid || it.name() == Some(name))
+        let is_attempt = |sibling: &&Entry| {
+            !sibling.dot.actor.is_log()
+                && (sibling.rid == attempt.rid || sibling.name() == Some(name))
         };
         // A client may have used the id again, for another value.
-        let has_same_value = |it: &&Entry| it.name() == Some(name) || it.payload.is_empty();
+        let has_same_value =
+            |sibling: &&Entry| sibling.name() == Some(name) || sibling.payload.is_empty();
         let knew_it = self.ctx.get(name) != 0
             || other.ctx.get(name) != 0
                 && other
@@ -185,29 +187,37 @@ impl Object {
                     .iter()
                     .filter(is_attempt)
                     .filter(has_same_value)
-                    .any(|it| self.supersedes(it.dot));
+                    .any(|sibling| self.supersedes(sibling.dot));
         // Two replicas may have applied `attempt` and a lower request in opposite orders. A higher
         // value here may then be concurrent, so its rank does not show that it replaced `attempt`.
-        let is_retried = |it: &Entry| self.ctx.marks(it) || other.ctx.marks(it);
+        let is_retried = |sibling: &Entry| self.ctx.marks(sibling) || other.ctx.marks(sibling);
         // A retry may also have replaced the successor of its first attempt.
-        let is_overwritten = |it: &Entry| other.ctx.get(name) != 0 && other.supersedes(it.dot);
-        let may_be_mutual =
-            |it: &Entry| it.rank() < attempt.rank() && (is_retried(it) || is_overwritten(it));
-        let is_successor = |it: &Entry| {
-            it.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
-                || !other.supersedes(it.dot)
-                    && (it.dot.actor.is_log() || it.rid == renamed(attempt.rid))
+        let is_overwritten =
+            |sibling: &Entry| other.ctx.get(name) != 0 && other.supersedes(sibling.dot);
+        let may_be_mutual = |sibling: &Entry| {
+            sibling.rank() < attempt.rank() && (is_retried(sibling) || is_overwritten(sibling))
+        };
+        let is_successor = |sibling: &Entry| {
+            sibling.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
+                || !other.supersedes(sibling.dot)
+                    && (sibling.dot.actor.is_log() || sibling.rid == renamed(attempt.rid))
         };
         // A paused node dates its attempt too late. Rank matters only if the attempt may have
         // replaced one of this object's values. A stand-in (`Object::of_event`) has no timestamp
         // and no name, and may be the attempt.
-        let is_untouched =
-            |it: &Entry| it.hlc.0 != 0 && !other.supersedes(it.dot) && !is_retried(it);
+        let is_untouched = |sibling: &Entry| {
+            sibling.hlc.0 != 0 && !other.supersedes(sibling.dot) && !is_retried(sibling)
+        };
         let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
+        if planted(ExtraBug::FirstAttemptSurvives) {
+            return false;
+        }
         knew_it
-            && !self.entries.iter().any(|it| it.dot == attempt.dot || is_attempt(&it))
+            && !self
+                .entries
+                .iter()
+                .any(|sibling| sibling.dot == attempt.dot || is_attempt(&sibling))
             && (self.entries.is_empty() || self.entries.iter().any(is_successor) || is_one_sided())
-            && !planted(ExtraBug::FirstAttemptSurvives)
     }
 
     /// The fingerprint that a sibling gets with a new expiry. The fingerprint changes if the

@@ -65,7 +65,8 @@ impl Object {
     /// The siblings that have neither expired at `unix_ms` nor been overwritten.
     pub(crate) fn live(&self, unix_ms: u64) -> impl Iterator<Item = &Entry> + Clone {
         let is_present = self.has_parts().then(|| self.is_present(unix_ms));
-        self.values().filter(move |it| is_present.unwrap_or_else(|| self.is_live(it, unix_ms)))
+        self.values()
+            .filter(move |entry| is_present.unwrap_or_else(|| self.is_live(entry, unix_ms)))
     }
 
     /// Whether a sibling has neither expired at `unix_ms` nor been overwritten.
@@ -83,8 +84,8 @@ impl Object {
         if self.entries.len() < 2 || entry.is_part() {
             return entry.expiry_ms;
         }
-        let deciding = self.entries.iter().filter(|it| it.outlasts(entry)).chain([entry]);
-        deciding.map(|it| it.expiry_ms).filter(|&at_ms| at_ms != 0).min().unwrap_or(0)
+        let deciding = self.entries.iter().filter(|sibling| sibling.outlasts(entry)).chain([entry]);
+        deciding.map(|sibling| sibling.expiry_ms).filter(|&at_ms| at_ms != 0).min().unwrap_or(0)
     }
 
     /// Whether a convergent value exists at this time.
@@ -100,7 +101,7 @@ impl Object {
             return self.entries.retain(|_| is_present);
         }
         let expired: Vec<Entry> =
-            self.entries.extract_if(.., |it| it.is_expired(unix_ms)).collect();
+            self.entries.extract_if(.., |entry| entry.is_expired(unix_ms)).collect();
         self.entries.retain(|entry| !expired.iter().any(|other| other.outlasts(entry)));
     }
 
@@ -128,7 +129,7 @@ impl Object {
 
     /// The visible siblings for a reply, each with the time at which it is gone.
     pub(crate) fn siblings(&self) -> Vec<Entry> {
-        let shown = |it: &Entry| Entry { expiry_ms: self.expiry_ms_of(it), ..it.clone() };
+        let shown = |entry: &Entry| Entry { expiry_ms: self.expiry_ms_of(entry), ..entry.clone() };
         self.visible().into_iter().map(shown).collect()
     }
 

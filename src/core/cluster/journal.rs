@@ -107,7 +107,10 @@ impl Journal {
     }
 
     pub(crate) fn store_acceptor(&mut self, state: &AcceptorRecord, out: &mut Output) -> Seq {
-        let format = state.accepted.as_ref().map_or(FORMAT, |it| self.raise_format_for(&it.1, out));
+        let format = state
+            .accepted
+            .as_ref()
+            .map_or(FORMAT, |(_, layout)| self.raise_format_for(layout, out));
         self.write_as(format, SLOT_ACCEPTOR, state, out)
     }
 

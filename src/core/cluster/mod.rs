@@ -253,7 +253,8 @@ impl Cluster {
             ring: ring::Driver::default(),
             rollback: RollbackDetector::new(
                 recovered.rebuild,
-                (records, recovered.epoch.map_or(generation, |last| last + 1)..generation),
+                records,
+                recovered.epoch.map_or(generation, |last| last + 1)..generation,
                 recovered.peer_positions,
                 recovered.unheard,
                 now.mono,

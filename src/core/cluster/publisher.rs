@@ -39,11 +39,16 @@ impl Publisher {
             (None, Some(_)) => stray.remedy(cx).map_or(Phase::Member, Phase::Unborn),
             (None, None) => Phase::Unborn(bootstrap.status(cx)),
         };
-        let durable = cx.may_send_hello() || planted(Bug::EpochNotDurable);
+        let mut durable = cx.may_send_hello();
+        if planted(Bug::EpochNotDurable) {
+            durable = true;
+        }
         let recall = rollback.status();
         if durable && !rollback.is_checking() {
-            let is_kept = planted(Bug::CounterResumed) || planted(Bug::ActorKept);
-            self.minting = Some(if is_kept { 1 } else { cx.generation });
+            self.minting = Some(cx.generation);
+            if planted(Bug::CounterResumed) || planted(Bug::ActorKept) {
+                self.minting = Some(1);
+            }
         }
         let view = View {
             me: cx.me,
@@ -71,7 +76,7 @@ impl Publisher {
         // A disk from a backup may have forgotten a layout that moved keys. A request under the old
         // one would find them absent, so it must not go to a member that had a newer layout.
         let own = cx.chain.durable(&cx.journal).map_or(u64::MAX, |link| link.layout.epoch);
-        let is_ahead = |node| cx.links.peer(node).is_some_and(|it| it.hello.layout_epoch > own);
+        let is_ahead = |node| cx.links.peer(node).is_some_and(|peer| peer.hello.layout_epoch > own);
         let known = |node: NodeId, name: &str, cluster_addr: &str, client_addr: &str| {
             let reachable = cx.links.reaches(node) && !is_ahead(node);
             let before = self.published.as_ref().and_then(|view| view.members.get(&node));
@@ -115,7 +120,8 @@ impl Publisher {
                 let text = format!("{} at {} is reachable", member.name, member.cluster_addr);
                 cx.out.info(text);
             }
-            let was_down = before.members.get(node).is_some_and(|it| it.health == Health::Down);
+            let was_down =
+                before.members.get(node).is_some_and(|member| member.health == Health::Down);
             if member.health == Health::Down && !was_down {
                 let text = format!("{} is marked down: no member can reach it", member.name);
                 cx.out.warn(text);

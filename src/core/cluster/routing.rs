@@ -94,7 +94,7 @@ impl Cluster {
             }
             Message::Leaving => cx.changed |= cx.links.on_leaving(from, now.mono),
             Message::GossipSyn { epoch, hash, sum } => {
-                self.gossip.on_syn(cx, from, (epoch, hash), sum);
+                self.gossip.on_syn(cx, from, epoch, hash, sum);
             }
             Message::GossipSynAck { known } => self.gossip.on_syn_ack(cx, from, &known),
             Message::GossipAck { news, behind } => {
@@ -105,7 +105,8 @@ impl Cluster {
             Message::PaxPrepare { instance, ballot, fresh_birth } => {
                 if self.may_vote(from, instance) {
                     let consents = self.consensus.acceptor().accepted.is_some()
-                        || fresh_birth.is_none_or(|it| self.bootstrap.consents(&self.cx, &it));
+                        || fresh_birth
+                            .is_none_or(|birth| self.bootstrap.consents(&self.cx, &birth));
                     self.consensus.on_prepare(&mut self.cx, from, ballot, consents);
                 }
             }

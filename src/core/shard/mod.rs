@@ -38,8 +38,8 @@ pub(crate) use features::forecast::{Forecast, Shortage};
 pub use protocol::changes::ChangesMessage;
 pub use protocol::confirm::Confirmation;
 pub(crate) use protocol::consensus::{
-    Abridged, Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase,
-    Progress, Task, VoterStatus, Window,
+    Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
+    LogEntry, Phase, Task, VoterStatus, Window,
 };
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::Secret;
-use peerage_core::hash::equal;
+use peerage_core::hash::constant_time_eq;
 use peerage_core::limits::{CLUSTER_SECRETS_MAX, RETIRED_SECRET_MS};
 use peerage_core::time::Mono;
 use peerage_core::wire::Discovery;
@@ -67,5 +67,8 @@ fn is_proven(shared: &Shared, secrets: &[Secret], link: &Link) -> bool {
     let advertised = Discovery::of(&shared.stats.gauges).peers.get(&link.node).copied();
     let shown = advertised.unwrap_or_default().secret_proofs;
     let expected = proofs(secrets, link.node, shared.identity.node);
-    shown.iter().flatten().any(|shown| expected.iter().flatten().any(|it| equal(shown, it)))
+    shown
+        .iter()
+        .flatten()
+        .any(|shown| expected.iter().flatten().any(|it| constant_time_eq(shown, it)))
 }

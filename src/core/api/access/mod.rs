@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::encoding::Hex;
-use crate::hash::{digest, equal};
+use crate::hash::{constant_time_eq, digest};
 use crate::limits::{AUTH_FAILURES_MAX, AUTH_FAILURES_MS};
 use scope::AccessScope;
 
@@ -216,7 +216,7 @@ impl Tokens {
         let presented = digest(token);
         let mut found = None;
         for user in &self.0 {
-            if equal(&presented, &user.grant.digest) {
+            if constant_time_eq(&presented, &user.grant.digest) {
                 found = Some(user);
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::paged::salvage::Progress;
+use super::paged::salvage::SalvageCursor;
 use super::paged::{Miss, Place};
 use super::parts::Reader;
 use super::sorted_set::{self, BY_NAME, Member};
@@ -23,7 +23,7 @@ pub(crate) enum Inspection {
         rank: usize,
     },
     StartSalvage,
-    Salvage(Progress),
+    Salvage(SalvageCursor),
 }
 
 impl Reader<'_, '_> {
@@ -37,7 +37,7 @@ impl Reader<'_, '_> {
                 Ok((self.head.encode(), Some(Inspection::Check { tree: 0, rank: 0 })))
             }
             Inspection::Check { tree, rank } => Ok((self.head.encode(), self.check(tree, rank)?)),
-            Inspection::StartSalvage => self.salvage(Progress::default()),
+            Inspection::StartSalvage => self.salvage(SalvageCursor::default()),
             Inspection::Salvage(from) => self.salvage(from),
         }
     }
@@ -55,7 +55,7 @@ impl Reader<'_, '_> {
         Ok(None)
     }
 
-    fn salvage(&mut self, from: Progress) -> Result<(Bytes, Option<Inspection>), Miss> {
+    fn salvage(&mut self, from: SalvageCursor) -> Result<(Bytes, Option<Inspection>), Miss> {
         let (pairs, next) = self.paged.salvage(self.source, Tree(0), (from, self.bytes))?;
         let distinct = |pairs: Vec<Pair>| BTreeMap::from_iter(pairs).into_iter();
         let payload = match self.paged.kind() {
@@ -86,7 +86,7 @@ impl Reader<'_, '_> {
     /// skip the others unnoticed.
     fn stream_of(&mut self, entries: Vec<Pair>) -> Result<Bytes, Miss> {
         let (mut stored, _) =
-            self.paged.salvage(self.source, METADATA, (Progress::default(), self.bytes))?;
+            self.paged.salvage(self.source, METADATA, (SalvageCursor::default(), self.bytes))?;
         let mut metadata = Metadata::decode(&stored.pop().unwrap_or_default().1);
         metadata.last_id =
             entries.last().map_or(Id::MIN, |(key, _)| Id::of_key(key)).max(metadata.last_id);

@@ -66,7 +66,8 @@ impl Cluster {
         }
         // An unknown sender is trusted only while no known member is connected.
         let known = &self.cx.chain;
-        let is_trusted = known.lists(from) || !self.cx.links.iter().any(|(it, _)| known.lists(it));
+        let is_trusted =
+            known.lists(from) || !self.cx.links.iter().any(|(node, _)| known.lists(node));
         if first_epoch > next && !(is_trusted && known.may_skip_to(newest, from)) {
             return;
         }

@@ -27,7 +27,9 @@ impl BucketChanges {
         self.0.retain(|(_, until)| cx.now.mono < *until);
         let layout = cx.chain.layout()?;
         // A step that has taken effect must not begin or cancel a later conversion.
-        self.0.retain(|(it, _)| it.conversion.is_none() || layout.clone().define(it) == Ok(true));
+        self.0.retain(|(change, _)| {
+            change.conversion.is_none() || layout.clone().define(change) == Ok(true)
+        });
         let next = layout.with_bucket_changes(self.0.iter().map(|(change, _)| change));
         if next.is_none() {
             // The remaining changes are invalid, and the clients' shards have already refused them.

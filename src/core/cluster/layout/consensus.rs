@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rand::RngExt;
 
-use super::paxos::{Progress, Proposal, Vote};
+use super::paxos::{Proposal, Vote, VoteOutcome};
 use crate::causality::NodeId;
 use crate::cluster::journal::AcceptorRecord;
 use crate::cluster::message::{Ballot, CODE_MEMORY_LOST};
@@ -290,24 +290,24 @@ impl Consensus {
         }
     }
 
-    fn on_progress(&mut self, cx: &mut Context, progress: Progress) -> Option<Outcome> {
+    fn on_progress(&mut self, cx: &mut Context, progress: VoteOutcome) -> Option<Outcome> {
         // A bootstrap has one proposer and needs every answer, so starting over only loses the
         // answers so far.
         if let Some((_, until)) = self.current.as_mut().filter(|_| cx.chain.newest().is_none()) {
             *until = (*until).max(cx.now.mono.plus_ms(BOOTSTRAP_SILENCE_MS));
         }
         match progress {
-            Progress::Waiting => {}
-            Progress::Nothing => self.fail_attempt(cx),
-            Progress::Elsewhere(members) => self.propose_bootstrap(cx, members, None),
-            Progress::Propose => self.send_requests(cx),
-            Progress::Recovered(ballot, vote) => {
+            VoteOutcome::Waiting => {}
+            VoteOutcome::Nothing => self.fail_attempt(cx),
+            VoteOutcome::Elsewhere(members) => self.propose_bootstrap(cx, members, None),
+            VoteOutcome::Propose => self.send_requests(cx),
+            VoteOutcome::Recovered(ballot, vote) => {
                 self.current = None;
                 self.acceptor.recover(ballot, vote);
                 cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 return Some(Outcome::VoteRecovered);
             }
-            Progress::Chosen(layout) => {
+            VoteOutcome::Chosen(layout) => {
                 self.current = None;
                 return Some(Outcome::Chosen(layout));
             }

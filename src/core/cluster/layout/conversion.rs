@@ -1,6 +1,6 @@
 //! The stages of a conversion in the layout. `shard/features/conversion/` does their work.
 
-use crate::api::conversion::{Conversion, ConversionStep, Progress, Stage};
+use crate::api::conversion::{Conversion, ConversionProgress, ConversionStep, Stage};
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Capability, Concurrent, Fault, Subcode};
 use crate::cluster::Layout;
@@ -10,12 +10,13 @@ impl Layout {
     /// The conversion of a bucket, if one is under way.
     #[inline]
     pub(crate) fn conversion(&self, bucket: BucketId) -> Option<&Conversion> {
-        self.extension.conversions.get(&bucket).filter(|it| it.stage != Stage::Done)
+        self.extension.conversions.get(&bucket).filter(|conversion| conversion.stage != Stage::Done)
     }
 
     /// The tag of a bucket's scan cursors. A conversion changes it, because it reorders the keys.
     pub(crate) fn cursor_tag(&self, bucket: BucketId) -> u64 {
-        let switches = self.extension.conversions.get(&bucket).map_or(0, |it| it.switches);
+        let switches =
+            self.extension.conversions.get(&bucket).map_or(0, |conversion| conversion.switches);
         (self.cluster.cursor_tag() - 1 + switches) % (CURSOR_MARKS - 1) + 1
     }
 
@@ -66,7 +67,8 @@ impl Layout {
             }
             (ConversionStep::Checkpoint { progress, .. }, stage) => {
                 // Otherwise two pending checkpoints would keep replacing each other.
-                let rank = |it: &Progress| (it.keys, it.obstacle.is_some());
+                let rank =
+                    |progress: &ConversionProgress| (progress.keys, progress.obstacle.is_some());
                 if rank(progress) <= rank(&state.progress) {
                     return Ok(false);
                 }
@@ -88,7 +90,7 @@ impl Layout {
         };
         if stage != state.stage {
             (state.stage, state.epoch, state.progress) =
-                (stage, self.epoch + 1, Progress::default());
+                (stage, self.epoch + 1, ConversionProgress::default());
         }
         self.extension.partitioning.close(id);
         if matches!(stage, Stage::Draining | Stage::Done) {
@@ -106,7 +108,8 @@ impl Layout {
     ) -> Result<bool, Fault> {
         let (id, name) = (BucketId::named(&bucket.name), &bucket.name);
         self.require(Capability::BucketConversion, "converting a bucket that has keys")?;
-        if self.conversion(id).is_some_and(|it| it.to_single_partition == to_single) {
+        if self.conversion(id).is_some_and(|conversion| conversion.to_single_partition == to_single)
+        {
             return Ok(false);
         }
         self.check_not_converting(name)?;

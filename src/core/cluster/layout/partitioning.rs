@@ -135,7 +135,7 @@ impl Layout {
         let change = &definition.bucket;
         let was_linearizable = self.extension.linearizable.contains(&BucketId::named(&change.name));
         let rules = self.buckets.by_name().remove(&change.name).map(|bucket| bucket.rules);
-        let is_kept = |prefix: &String| change.rule.as_ref().is_none_or(|it| it.0 != *prefix);
+        let is_kept = |prefix: &String| change.rule.as_ref().is_none_or(|rule| rule.0 != *prefix);
         let has_rule = matches!(change.rule, Some((_, Some(_))))
             || rules.unwrap_or_default().keys().any(is_kept);
         if self.mode() == Mode::PrimarySecondary {

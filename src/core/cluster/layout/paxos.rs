@@ -73,11 +73,11 @@ pub(crate) struct Proposal {
     own: Option<Arc<Layout>>,
     /// Whether the ballot only runs phase 1, to recover lost acceptor state.
     is_recovery: bool,
-    stage: Stage,
+    stage: BallotStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum BallotStage {
     Preparing(BTreeMap<NodeId, Vote>),
     Accepting { layout: Arc<Layout>, accepted: BTreeSet<NodeId> },
     Done,
@@ -85,7 +85,7 @@ enum Stage {
 
 /// The effect of one vote on a proposal.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum VoteOutcome {
     /// More votes are needed.
     Waiting,
     /// Phase 1 is complete; ask the acceptors to accept the selected value.
@@ -151,7 +151,7 @@ impl Proposal {
         own: Option<Arc<Layout>>,
     ) -> Self {
         assert!(own.as_ref().is_none_or(|own| own.epoch == instance));
-        let stage = Stage::Preparing(BTreeMap::new());
+        let stage = BallotStage::Preparing(BTreeMap::new());
         Self { instance, ballot, acceptors, needed, own, is_recovery: false, stage }
     }
 
@@ -161,11 +161,13 @@ impl Proposal {
             self.acceptors.iter().filter(|node| !answered(node)).copied().collect()
         };
         match &self.stage {
-            Stage::Preparing(promises) => (without(&|node| promises.contains_key(node)), None),
-            Stage::Accepting { layout, accepted } => {
+            BallotStage::Preparing(promises) => {
+                (without(&|node| promises.contains_key(node)), None)
+            }
+            BallotStage::Accepting { layout, accepted } => {
                 (without(&|node| accepted.contains(node)), Some(layout))
             }
-            Stage::Done => (Vec::new(), None),
+            BallotStage::Done => (Vec::new(), None),
         }
     }
 
@@ -180,47 +182,52 @@ impl Proposal {
         instance: u64,
         ballot: Ballot,
         vote: Vote,
-    ) -> Progress {
+    ) -> VoteOutcome {
         let fits = vote.as_ref().is_none_or(|(_, layout)| layout.epoch == instance);
         if !self.counts(from, instance, ballot) || !fits {
-            return Progress::Waiting;
+            return VoteOutcome::Waiting;
         }
-        let Stage::Preparing(promises) = &mut self.stage else { return Progress::Waiting };
+        let BallotStage::Preparing(promises) = &mut self.stage else { return VoteOutcome::Waiting };
         promises.insert(from, vote);
         if promises.len() < self.needed {
-            return Progress::Waiting;
+            return VoteOutcome::Waiting;
         }
         let highest = promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
         if self.is_recovery {
             let vote = highest.cloned();
-            self.stage = Stage::Done;
-            return Progress::Recovered(ballot, vote);
+            self.stage = BallotStage::Done;
+            return VoteOutcome::Recovered(ballot, vote);
         }
         let Some(layout) = highest.map(|(_, layout)| layout).or(self.own.as_ref()).cloned() else {
-            self.stage = Stage::Done;
-            return Progress::Nothing;
+            self.stage = BallotStage::Done;
+            return VoteOutcome::Nothing;
         };
         if self.instance == 1 && !layout.roles.keys().eq(self.acceptors.iter()) {
-            self.stage = Stage::Done;
-            return Progress::Elsewhere(layout.roles.keys().copied().collect());
+            self.stage = BallotStage::Done;
+            return VoteOutcome::Elsewhere(layout.roles.keys().copied().collect());
         }
-        self.stage = Stage::Accepting { layout, accepted: BTreeSet::new() };
-        Progress::Propose
+        self.stage = BallotStage::Accepting { layout, accepted: BTreeSet::new() };
+        VoteOutcome::Propose
     }
 
-    pub(crate) fn on_accepted(&mut self, from: NodeId, instance: u64, ballot: Ballot) -> Progress {
+    pub(crate) fn on_accepted(
+        &mut self,
+        from: NodeId,
+        instance: u64,
+        ballot: Ballot,
+    ) -> VoteOutcome {
         if !self.counts(from, instance, ballot) {
-            return Progress::Waiting;
+            return VoteOutcome::Waiting;
         }
-        let Stage::Accepting { layout, accepted } = &mut self.stage else {
-            return Progress::Waiting;
+        let BallotStage::Accepting { layout, accepted } = &mut self.stage else {
+            return VoteOutcome::Waiting;
         };
         accepted.insert(from);
         if accepted.len() < self.needed {
-            return Progress::Waiting;
+            return VoteOutcome::Waiting;
         }
         let layout = Arc::clone(layout);
-        self.stage = Stage::Done;
-        Progress::Chosen(layout)
+        self.stage = BallotStage::Done;
+        VoteOutcome::Chosen(layout)
     }
 }

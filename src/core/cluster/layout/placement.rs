@@ -291,7 +291,9 @@ impl Flow {
                     .iter()
                     .copied()
                     .filter(|node| !self.sets[partition].contains(node))
-                    .filter(|node| self.allowed.get(node).is_none_or(|it| it.contains(&partition)))
+                    .filter(|node| {
+                        self.allowed.get(node).is_none_or(|allowed| allowed.contains(&partition))
+                    })
                     .collect();
                 // The emptiest first: load - quota, shifted so that it stays unsigned.
                 nodes.order_by_key(|&node| {

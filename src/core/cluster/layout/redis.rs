@@ -30,7 +30,7 @@ impl Layout {
             let detail = String::from("the destination's policy is changing; nothing was applied");
             return Err(Fault::Unavailable { needed: 1, answered: 0, detail });
         }
-        let max = self.buckets.policy(bucket).and_then(|it| it.value_bytes_max);
+        let max = self.buckets.policy(bucket).and_then(|policy| policy.value_bytes_max);
         Ok((self.placed(bucket), max.map_or(u64::MAX, u64::from)))
     }
 

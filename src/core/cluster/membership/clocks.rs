@@ -217,17 +217,18 @@ impl Clocks {
             self.report.is_suspect
                 || cx.links.reaches(node) && cx.now.mono.ms_since(at) <= READING_MS_MAX
         };
-        let readings = self.peers.iter().filter_map(|(&node, it)| Some((node, it.reading?)));
+        let readings = self.peers.iter().filter_map(|(&node, peer)| Some((node, peer.reading?)));
         readings
             .filter(|&(node, (_, at))| counts(node, at))
-            .map(|(node, it)| (node, it.0))
+            .map(|(node, reading)| (node, reading.0))
             .collect_map()
     }
 
     fn update_check(&mut self, cx: &Context, origins: &[i64]) {
         let (members, own) = (cx.member_count(), cx.now.origin_ms());
         let majority = members / 2 + 1;
-        let agreeing = origins.iter().filter(|it| it.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
+        let agreeing =
+            origins.iter().filter(|origin| origin.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
         // With two members neither can be suspect, but purges must wait for the peer's clock.
         let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
         let may_be_judged = (members > majority || is_alone)

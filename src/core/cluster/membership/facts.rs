@@ -190,8 +190,9 @@ impl Facts {
             .members
             .keys()
             .map(|&node| by_node.get(&node).copied().unwrap_or_else(|| nothing(node)));
-        let mine =
-            |node| self.members.get(&node).map_or_else(|| nothing(node), |it| it.versions(node));
+        let mine = |node| {
+            self.members.get(&node).map_or_else(|| nothing(node), |facts| facts.versions(node))
+        };
         let behind = by_node.values().map(|theirs| (theirs, mine(theirs.node)));
         let behind = behind.filter(|(theirs, mine)| mine.age() < theirs.age());
         (self.deltas(lacks), behind.map(|(_, mine)| mine).collect())

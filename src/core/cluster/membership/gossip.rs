@@ -117,7 +117,8 @@ impl Gossip {
         &self,
         cx: &mut Context,
         from: NodeId,
-        (epoch, hash): (u64, LayoutHash),
+        epoch: u64,
+        hash: LayoutHash,
         sum: u64,
     ) {
         let mine = cx.chain.epoch();

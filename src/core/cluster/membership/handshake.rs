@@ -49,10 +49,13 @@ impl Handshakes {
         if hello.node == cx.me {
             return Err(self.refuse_own_identity(cx, hello));
         }
-        if let Some(peer) = cx.links.peer(hello.node)
+        let mut linked = cx.links.peer(hello.node);
+        if planted(Bug::CopyAdmitted) {
+            linked = None;
+        }
+        if let Some(peer) = linked
             && peer.is_reachable()
             && peer.hello.cluster_addr != hello.cluster_addr
-            && !planted(Bug::CopyAdmitted)
         {
             let was_first = hello.generation < peer.hello.generation;
             return Err(if was_first { in_use(&peer.hello) } else { cloned(&peer.hello, hello) });

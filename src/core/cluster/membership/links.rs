@@ -186,7 +186,9 @@ impl Links {
     /// Returns whether there was one.
     pub(crate) fn forget_leaving(&mut self, node: NodeId, now: Mono) -> bool {
         let leaving = self.peers.get_mut(&node).map(|peer| &mut peer.leaving);
-        leaving.and_then(|it| it.take_if(|since| now.ms_since(*since) >= LEAVING_MS)).is_some()
+        leaving
+            .and_then(|leaving| leaving.take_if(|since| now.ms_since(*since) >= LEAVING_MS))
+            .is_some()
     }
 
     /// Records that a member of `cluster` does not list this node. Returns whether it is linked.

@@ -126,7 +126,8 @@ impl RollbackDetector {
     /// The state at startup, for a WAL whose newest record has the number `records`.
     pub(crate) fn new(
         rebuild: RebuildState,
-        (records, skipped): (u64, Range<u32>),
+        records: u64,
+        skipped: Range<u32>,
         peers: BTreeMap<NodeId, NodePosition>,
         unheard: Unheard,
         now: Mono,
@@ -369,7 +370,7 @@ impl RollbackDetector {
         let is_rolled_back = self.is_rolled_back(cx.generation);
         let is_behind = self.remembered.generation > cx.generation;
         let is_checking = self.until.is_some();
-        if (is_rolled_back || is_behind) && planted(Bug::ZombieIncarnation) {
+        if planted(Bug::ZombieIncarnation) && (is_rolled_back || is_behind) {
             return self.end_check(cx);
         }
         if is_checking && (is_rolled_back || is_behind) {
@@ -396,7 +397,11 @@ impl RollbackDetector {
         let Some(link) = cx.chain.newest() else { return false };
         let peers = link.layout.roles.len().saturating_sub(1);
         if self.has_found_loss {
-            return link.layout.roles.keys().all(|it| *it == cx.me || self.answered.contains(it));
+            return link
+                .layout
+                .roles
+                .keys()
+                .all(|node| *node == cx.me || self.answered.contains(node));
         }
         // Enough members to intersect every majority, so one knows of anything that a majority
         // stored.
@@ -409,9 +414,11 @@ impl RollbackDetector {
         // While a site is cut off, only its own members learn how far this node has come.
         let site = link.layout.members_of(link.layout.site_of(cx.me));
         let enough_nearby = site.len().saturating_sub(1).min(site.len() - site.len() / 2);
-        let has_nearby = !link.layout.has_sites()
-            || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby
-            || planted(ExtraBug::RollbackCheckedByOtherSite);
+        let mut has_nearby = !link.layout.has_sites()
+            || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby;
+        if planted(ExtraBug::RollbackCheckedByOtherSite) {
+            has_nearby = true;
+        }
         answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed
     }
 
@@ -424,8 +431,11 @@ impl RollbackDetector {
     fn begin_rebuild(&mut self, cx: &mut Context) {
         sometimes!("a rollback was detected at startup");
         self.begin_epoch(cx);
-        let has_no_vote = !planted(Bug::VoteForgotten);
-        let rebuild = RebuildState { since: cx.generation, is_rebuilding: true, has_no_vote };
+        let mut rebuild =
+            RebuildState { since: cx.generation, is_rebuilding: true, has_no_vote: true };
+        if planted(Bug::VoteForgotten) {
+            rebuild.has_no_vote = false;
+        }
         self.rebuild = rebuild;
         self.rebuilt_shards.clear();
         let records = self.current.records;
@@ -499,8 +509,11 @@ impl RollbackDetector {
     /// Judges a node that has just received its first layouts. `has_consented` says whether it
     /// remembers that it accepted the bootstrap or asked to join.
     pub(crate) fn on_first_layout(&mut self, cx: &mut Context, has_consented: bool) {
-        let is_rolled_back = !has_consented || self.is_rolled_back(cx.generation);
-        if is_rolled_back && !planted(Bug::ZombieIncarnation) {
+        let mut is_rolled_back = !has_consented || self.is_rolled_back(cx.generation);
+        if planted(Bug::ZombieIncarnation) {
+            is_rolled_back = false;
+        }
+        if is_rolled_back {
             self.begin_rebuild(cx);
             self.conclude(cx);
         } else {

@@ -105,11 +105,11 @@ pub struct Exchange {
     secret: Secret,
     me: Claim,
     nonce: Nonce,
-    stage: Stage,
+    stage: ExchangeStage,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum ExchangeStage {
     /// The dialler has sent its nonce.
     Dialled,
     /// The dialler has sent its proof to the peer with this nonce.
@@ -209,12 +209,12 @@ impl fmt::Debug for Secret {
 impl Exchange {
     /// Starts the dialler's side and returns its first message. `nonce` must never be reused.
     pub fn dial(secret: Secret, me: Claim, nonce: Nonce) -> (Self, AuthMessage) {
-        (Self { secret, me, nonce, stage: Stage::Dialled }, AuthMessage::Challenge(nonce))
+        (Self { secret, me, nonce, stage: ExchangeStage::Dialled }, AuthMessage::Challenge(nonce))
     }
 
     /// Starts the side of the node that was dialled.
     pub fn answer(secret: Secret, me: Claim, nonce: Nonce) -> Self {
-        Self { secret, me, nonce, stage: Stage::Waiting }
+        Self { secret, me, nonce, stage: ExchangeStage::Waiting }
     }
 
     /// Handles the peer's next message.
@@ -222,17 +222,21 @@ impl Exchange {
     /// # Errors
     /// [`AuthError`]: the connection must be closed.
     pub fn receive(&mut self, message: AuthMessage) -> Result<Next, AuthError> {
-        let stage = std::mem::replace(&mut self.stage, Stage::Done);
+        let stage = std::mem::replace(&mut self.stage, ExchangeStage::Done);
         match (stage, message) {
-            (Stage::Dialled, AuthMessage::Challenge(theirs)) => self.open(theirs),
-            (Stage::Opened(theirs), AuthMessage::Proof(proof)) => self.confirm(theirs, &proof),
-            (Stage::Waiting, AuthMessage::Challenge(theirs)) => {
+            (ExchangeStage::Dialled, AuthMessage::Challenge(theirs)) => self.open(theirs),
+            (ExchangeStage::Opened(theirs), AuthMessage::Proof(proof)) => {
+                self.confirm(theirs, &proof)
+            }
+            (ExchangeStage::Waiting, AuthMessage::Challenge(theirs)) => {
                 self.check_fresh(theirs)?;
-                self.stage = Stage::Asked(theirs);
+                self.stage = ExchangeStage::Asked(theirs);
                 Ok(Next { say: Some(AuthMessage::Challenge(self.nonce)), proven: None })
             }
-            (Stage::Asked(theirs), AuthMessage::Proof(proof)) => self.prove_back(theirs, &proof),
-            (Stage::Answered(theirs, peer), AuthMessage::Proof(proof)) => {
+            (ExchangeStage::Asked(theirs), AuthMessage::Proof(proof)) => {
+                self.prove_back(theirs, &proof)
+            }
+            (ExchangeStage::Answered(theirs, peer), AuthMessage::Proof(proof)) => {
                 if proof.claim != peer {
                     return Err(AuthError::OtherNode);
                 }
@@ -245,12 +249,12 @@ impl Exchange {
                 Ok(Next { say: None, proven: Some(peer) })
             }
             (
-                Stage::Dialled
-                | Stage::Opened(_)
-                | Stage::Waiting
-                | Stage::Asked(_)
-                | Stage::Answered(..)
-                | Stage::Done,
+                ExchangeStage::Dialled
+                | ExchangeStage::Opened(_)
+                | ExchangeStage::Waiting
+                | ExchangeStage::Asked(_)
+                | ExchangeStage::Answered(..)
+                | ExchangeStage::Done,
                 AuthMessage::Challenge(_) | AuthMessage::Proof(_),
             ) => Err(AuthError::OutOfTurn),
         }
@@ -264,7 +268,7 @@ impl Exchange {
     /// The dialler proves itself.
     fn open(&mut self, theirs: Nonce) -> Result<Next, AuthError> {
         self.check_fresh(theirs)?;
-        self.stage = Stage::Opened(theirs);
+        self.stage = ExchangeStage::Opened(theirs);
         let covered = Covered {
             step: Step::Opening,
             dialler: (self.nonce, self.me),
@@ -283,7 +287,7 @@ impl Exchange {
         self.secret.verify(proof, &covered)?;
         covered.step = Step::Answer;
         covered.answerer.1 = Some(self.me);
-        self.stage = Stage::Answered(theirs, proof.claim);
+        self.stage = ExchangeStage::Answered(theirs, proof.claim);
         Ok(Next { say: Some(self.secret.prove(self.me, &covered)), proven: None })
     }
 

@@ -38,7 +38,8 @@ impl Witnesses {
         let before = mem::take(&mut self.unheard);
         let members = cx.chain.layout().into_iter().flat_map(|layout| layout.roles.keys());
         for &node in members.filter(|&&node| node != cx.me) {
-            self.unheard.insert(node, before.get(&node).map_or(position, |&it| it.min(position)));
+            self.unheard
+                .insert(node, before.get(&node).map_or(position, |&earlier| earlier.min(position)));
         }
     }
 
@@ -57,7 +58,9 @@ impl Witnesses {
 
     /// Whether an answer shows a loss that the rebuild of epoch `since` does not cover.
     pub(super) fn show_loss(&self, since: u32) -> bool {
-        self.answers.iter().any(|(node, it)| it.since >= since && *it > self.unheard[node])
+        self.answers
+            .iter()
+            .any(|(node, position)| position.since >= since && *position > self.unheard[node])
     }
 
     /// Marks the answers as judged, and sends their members the report that was withheld.

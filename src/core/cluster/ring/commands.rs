@@ -156,7 +156,7 @@ impl RingView<'_> {
         }
         let mut plan = summary(format!("move the data of {name} to the others, then remove it"));
         if is_dead {
-            check_copies(next, node, |it| self.cx.is_up(it))?;
+            check_copies(next, node, |node| self.cx.is_up(node))?;
             self.check_rebuilds(next, node)?;
             plan.summary = format!("rebuild the data of {name} from the others, then remove it");
             plan.warnings.push(format!(
@@ -180,7 +180,7 @@ impl RingView<'_> {
                     .filter(|&node| node != dead && !layout.is_given_up(node))
                     .partition(|&node| {
                         self.has_just_started(node)
-                            || self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
+                            || self.report_of(node).is_some_and(|report| report.is_rebuilding(id))
                     });
                 if group.contains(&dead) && whole.len() < meets_every_majority(group.len()) {
                     waiting.extend(rebuilding);
@@ -208,7 +208,8 @@ impl RingView<'_> {
         let (intents, joining) = (next.intents(|_| true), next.extension.ring.joining.clone());
         next.cancel(self.cx.now.unix_ms);
         let kept = next.intents(|_| true);
-        let dropped: Vec<String> = intents.into_iter().filter(|it| !kept.contains(it)).collect();
+        let dropped: Vec<String> =
+            intents.into_iter().filter(|intent| !kept.contains(intent)).collect();
         if !dropped.is_empty() {
             let mut plan = summary(format!("cancel: {}", dropped.join(", ")));
             for node in joining.difference(&next.extension.ring.joining) {
@@ -332,7 +333,7 @@ impl RingView<'_> {
 fn describe_site(now: &Layout, next: &Layout, after: &[Owners], site: SiteId, plan: &mut Plan) {
     let name = now.site_name(site);
     let staying =
-        next.site_named(name).filter(|&it| !next.has_sites() || !next.is_site_leaving(it));
+        next.site_named(name).filter(|&site| !next.has_sites() || !next.is_site_leaving(site));
     let wanted = staying.map_or(0, |site| next.wanted_replicas(site));
     let copies = after.iter().map(|set| now.in_site(set, site).len()).min().unwrap_or(0);
     if copies < usize::from(wanted) {
@@ -384,7 +385,7 @@ pub(super) fn check_factor(layout: &Layout, replicas: u8) -> Result<(), Refusal>
 pub(super) fn check_policies(layout: &Layout, replicas: u8) -> Result<(), Refusal> {
     for (name, bucket) in layout.buckets.by_name() {
         let most = bucket.policy.numbers().into_iter().flatten().max();
-        if let Some(needed) = most.filter(|&it| it > replicas) {
+        if let Some(needed) = most.filter(|&needed| needed > replicas) {
             let text = format!(
                 "bucket {name} asks for {needed} replicas; lower its r and w with `peerage \
                  bucket set` first"

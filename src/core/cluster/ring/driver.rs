@@ -120,7 +120,8 @@ impl Driver {
             layout.is_changing() && view.absent_owners(layout).is_empty()
         };
         let now = cx.now.mono;
-        let since = self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |it| it.1);
+        let since =
+            self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |(_, due)| due);
         self.due = is_due.then_some((layout.epoch, since));
         // A node cannot adopt its removal from its own ballot, so it leaves that proposal to other
         // nodes.
@@ -148,7 +149,7 @@ impl Submitted {
     /// Takes a command one step further. `None` while it has no outcome.
     fn advance(&mut self, view: &RingView<'_>) -> Option<Result<Plan, Refusal>> {
         let epoch = view.cx.chain.epoch();
-        if let Some(decided) = self.prepared.take_if(|it| it.layout.epoch <= epoch) {
+        if let Some(decided) = self.prepared.take_if(|prepared| prepared.layout.epoch <= epoch) {
             match view.cx.chain.hash_of(decided.layout.epoch) {
                 Some(hash) if hash == decided.layout.hash() => return Some(Ok(decided.plan)),
                 // Another link was decided instead, so the command is judged again.
@@ -164,8 +165,9 @@ impl Submitted {
                 Ok(prepared) if prepared.plan.is_noop => return Some(Ok(prepared.plan)),
                 Ok(prepared) => self.prepared = Some(prepared),
                 // A peer is starting, and the command waits as it does for this node's own start.
-                Err(it) if it.code == super::CODE_NO_CLUSTER && view.cx.chain.lists(view.cx.me) => {
-                }
+                Err(refusal)
+                    if refusal.code == super::CODE_NO_CLUSTER
+                        && view.cx.chain.lists(view.cx.me) => {}
                 Err(refusal) => return Some(Err(refusal)),
             }
         }

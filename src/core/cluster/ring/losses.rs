@@ -32,9 +32,12 @@ impl RingView<'_> {
             let is_weak_site = |&site: &SiteId| {
                 loses_majority(&layout.in_site(set, site), layout.site_replicas(site))
             };
-            let by_site = layout.has_sites() && !planted(ExtraBug::SiteLossNotCounted);
+            let mut by_site = layout.has_sites();
+            if planted(ExtraBug::SiteLossNotCounted) {
+                by_site = false;
+            }
             let sites: Vec<SiteId> =
-                layout.sites().filter(|it| by_site && is_weak_site(it)).collect();
+                layout.sites().filter(|site| by_site && is_weak_site(site)).collect();
             let others = || set.iter().copied().filter(|node| !is_named(node));
             if set.iter().any(is_named) && others().all(|node| layout.is_given_up(node)) {
                 plan.partitions_lost += 1;

@@ -70,7 +70,7 @@ impl RingView<'_> {
         if self.is_starting || !matches!(self.health(old), Health::Down | Health::Left) {
             return Ok(Some(format!("waits until the members agree that the old {name} is down")));
         }
-        check_copies(layout, old, |it| self.cx.is_up(it))?;
+        check_copies(layout, old, |node| self.cx.is_up(node))?;
         // The newcomer waits instead of stopping, because the rebuild may end without the old node.
         if !layout.is_given_up(old)
             && let Err(refusal) = self.check_rebuilds(layout, old)

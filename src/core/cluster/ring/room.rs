@@ -112,8 +112,11 @@ impl RingView<'_> {
     /// The members that lack room for the rest of the running change. A join or a replacement
     /// begins without a plan, so this is its only warning.
     pub(super) fn running_shortages(&self, layout: &Layout) -> Vec<String> {
-        let change = layout.extension.ring.change.as_ref().filter(|it| it.stage == Stage::Joint);
-        change.map_or_else(Vec::new, |it| self.shortages(layout, &self.needs(layout, &it.other.0)))
+        let change =
+            layout.extension.ring.change.as_ref().filter(|change| change.stage == Stage::Joint);
+        change.map_or_else(Vec::new, |change| {
+            self.shortages(layout, &self.needs(layout, &change.other.0))
+        })
     }
 
     fn needs(&self, layout: &Layout, after: &[Owners]) -> Needs {
@@ -127,7 +130,7 @@ impl RingView<'_> {
         let mut needs = Needs::new();
         for (id, new) in layout.partition_ids().zip(after) {
             let sizes =
-                || layout.replica_set(id).iter().filter_map(|it| averages.get_key_value(it));
+                || layout.replica_set(id).iter().filter_map(|node| averages.get_key_value(node));
             let sum = sizes().fold(Footprint::default(), |sum, (_, &size)| sum.plus(size));
             // By the averages of a member that leaves, its partitions add up to what it stores.
             let given_up = sizes().find(|(node, _)| !new.contains(node));
@@ -142,13 +145,14 @@ impl RingView<'_> {
 
     /// Whether a member owns a partition, or has its copy of the running change.
     fn has_copy(&self, layout: &Layout, node: NodeId, id: PartitionId) -> bool {
-        let report = || self.report_of(node).filter(|it| it.epoch == layout.ring_epoch());
+        let report = || self.report_of(node).filter(|report| report.epoch == layout.ring_epoch());
         layout.replica_set(id).contains(&node)
-            || layout.holds(node, id) && report().is_some_and(|it| !it.is_rebuilding(id))
+            || layout.holds(node, id) && report().is_some_and(|report| !report.is_rebuilding(id))
     }
 
     fn exceeds_all_disks(&self, needs: &Needs) -> bool {
-        let free = |&node: &NodeId| self.room_of(node).map_or(u64::MAX, |it| it.free.disk_bytes);
+        let free =
+            |&node: &NodeId| self.room_of(node).map_or(u64::MAX, |room| room.free.disk_bytes);
         let needed = needs.values().map(|need| need.disk_bytes).fold(0, u64::saturating_add);
         needed > needs.keys().map(free).fold(0, u64::saturating_add)
     }
@@ -177,6 +181,7 @@ impl RingView<'_> {
 /// A number of bytes, with at least two digits of precision.
 fn size(bytes: u64) -> String {
     let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let (shift, unit) = units.into_iter().find(|it| bytes >> it.0 >= 10).unwrap_or((0, "bytes"));
+    let (shift, unit) =
+        units.into_iter().find(|(shift, _)| bytes >> *shift >= 10).unwrap_or((0, "bytes"));
     format!("{} {unit}", bytes >> shift)
 }

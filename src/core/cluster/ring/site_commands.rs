@@ -125,7 +125,7 @@ impl RingView<'_> {
              old data directories"
         ));
         next.force_out(&lost, self.cx.now.unix_ms);
-        plan.warnings.extend(check_policies(next, next.replicas).err().map(|it| it.text));
+        plan.warnings.extend(check_policies(next, next.replicas).err().map(|refusal| refusal.text));
         Ok(plan)
     }
 }

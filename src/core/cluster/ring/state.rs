@@ -146,18 +146,21 @@ impl Layout {
             return true;
         }
         // Only the site of a leaver can shrink. Sites are costly to look up.
-        let leavers = old.iter().filter(|it| self.has_sites() && !target.contains(it));
-        let mut left_sites = leavers.map(|&it| self.site_of(it));
+        let leavers = old.iter().filter(|owner| self.has_sites() && !target.contains(owner));
+        let mut left_sites = leavers.map(|&owner| self.site_of(owner));
         // A quorum write may be missing on a minority of the old set. The next change and every
         // rebuild count on it being missing on no more than a minority of the new one.
         let minority = |set: &[NodeId]| set.len().saturating_sub(1) / 2;
         let local_minority = |set| minority(&self.in_site(set, self.site_of(node)));
-        let may_miss = minority(target) < minority(old)
+        let mut may_miss = minority(target) < minority(old)
             || left_sites.clone().any(|site| site == self.site_of(node))
-                && local_minority(target) < local_minority(old)
-                && !planted(ExtraBug::ShrunkSiteNotCopied);
+                && local_minority(target) < local_minority(old);
+        if planted(ExtraBug::ShrunkSiteNotCopied) {
+            may_miss = minority(target) < minority(old);
+        }
         // Writes at `local` may be in no other site than one that leaves.
-        let loses_site = left_sites.any(|site| target.iter().all(|&it| self.site_of(it) != site));
+        let loses_site =
+            left_sites.any(|site| target.iter().all(|&owner| self.site_of(owner) != site));
         let has_source = || old.iter().any(|&other| other != node && !self.is_given_up(other));
         let stays_short = self.extension.ring.is_short && target.len() < usize::from(self.replicas);
         let reconciles = self.is_reconciling() || stays_short && self.reconciles_short_sets();
@@ -194,7 +197,7 @@ impl Layout {
             self.joint_replica_set(partition).filter(|_| self.stage() == Some(Stage::Joint));
         target.is_some_and(|target| {
             target.contains(&node)
-                && target.iter().all(|it| self.replica_set(partition).contains(it))
+                && target.iter().all(|owner| self.replica_set(partition).contains(owner))
         })
     }
 
@@ -242,7 +245,7 @@ pub impl Layout {
     fn holds(&self, node: NodeId, partition: PartitionId) -> bool {
         self.table.get(usize::from(partition.0)).is_some_and(|replica_set| {
             replica_set.contains(&node)
-                || self.joint_replica_set(partition).is_some_and(|it| it.contains(&node))
+                || self.joint_replica_set(partition).is_some_and(|set| set.contains(&node))
         })
     }
 
@@ -282,7 +285,7 @@ impl RingState {
     pub(in crate::cluster) fn check(&self, layout: &Layout) -> Result<(), &'static str> {
         let is_member = |node: &NodeId| layout.roles.contains_key(node);
         let is_factor = |replicas: u8| (1..=REPLICAS_MAX).contains(&replicas);
-        let successors = self.leaving.values().filter_map(|it| it.successor.as_ref());
+        let successors = self.leaving.values().filter_map(|departure| departure.successor.as_ref());
         if !self.joining.iter().chain(self.leaving.keys()).chain(successors).all(is_member) {
             return Err("a ring change names a node that is no member");
         }
@@ -301,7 +304,10 @@ impl RingState {
         let most = if layout.has_sites() { REPLICA_SET_MAX } else { REPLICAS_MAX };
         let is_set = |set: &Owners| {
             (1..=usize::from(most)).contains(&set.len())
-                && set.iter().enumerate().all(|(at, it)| is_member(it) && !set[..at].contains(it))
+                && set
+                    .iter()
+                    .enumerate()
+                    .all(|(at, node)| is_member(node) && !set[..at].contains(node))
         };
         let is_valid = change.other.0.len() == layout.table.len()
             && change.other.0.iter().all(is_set)

@@ -27,7 +27,8 @@ impl RingView<'_> {
         let reports = |node: NodeId| {
             node == self.cx.me || layout.supports(Capability::RingReports) && self.cx.is_up(node)
         };
-        let is_whole = |it: &Report| it.epoch == layout.ring_epoch() && it.rebuilding() == 0;
+        let is_whole =
+            |report: &Report| report.epoch == layout.ring_epoch() && report.rebuilding() == 0;
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
             && !members.iter().any(|member| member.is_catching_up);
@@ -92,7 +93,7 @@ impl RingView<'_> {
         for &node in layout.roles.keys().filter(|&&node| !layout.is_given_up(node)) {
             let has_work = |id| layout.must_receive(node, id) || layout.must_hand_over(node, id);
             let work: u32 = layout.partition_ids().map(|id| u32::from(has_work(id))).sum();
-            let report = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch());
+            let report = self.report_of(node).filter(|report| report.epoch == layout.ring_epoch());
             done += report.map_or(0, |report| work.saturating_sub(report.pending.into()));
             total += work;
         }
@@ -104,7 +105,8 @@ impl RingView<'_> {
     fn waits_for(&self, layout: &Layout) -> Vec<String> {
         if !layout.is_changing() {
             let is_behind = |&node: &NodeId| {
-                self.cx.is_up(node) && self.report_of(node).is_some_and(|it| it.is_behind(layout))
+                self.cx.is_up(node)
+                    && self.report_of(node).is_some_and(|report| report.is_behind(layout))
             };
             let behind = layout.roles.keys().copied().filter(is_behind);
             return behind.filter_map(|node| self.obstacle_of(layout, node)).collect();
@@ -132,7 +134,8 @@ impl RingView<'_> {
             let is_open = layout.holders(id).iter().any(|node| awaited.contains(node));
             if is_open && layout.stage() == Some(Stage::Moved) {
                 let are_all_full = replica_set.iter().all(is_excused);
-                involved.extend(replica_set.iter().filter(|it| are_all_full || !is_excused(it)));
+                involved
+                    .extend(replica_set.iter().filter(|node| are_all_full || !is_excused(node)));
             }
             for group in layout.majority_groups(replica_set, true).iter().filter(|_| is_open) {
                 if group.iter().filter(|&&node| self.cx.is_up(node)).count() <= group.len() / 2 {
@@ -166,7 +169,9 @@ impl RingView<'_> {
     /// Why a member that answers cannot do its part in the running change.
     fn obstacle_of(&self, layout: &Layout, node: NodeId) -> Option<String> {
         let name = &layout.roles[&node].name;
-        let Some(report) = self.report_of(node).filter(|it| it.epoch == layout.ring_epoch()) else {
+        let Some(report) =
+            self.report_of(node).filter(|report| report.epoch == layout.ring_epoch())
+        else {
             let is_late = self.cx.now.unix_ms > layout.ring_changed_unix_ms() + CONFIRM_MS;
             return is_late.then(|| {
                 format!(
@@ -228,7 +233,8 @@ impl Layout {
         }
         if let Some(replicas) = ring.replicas {
             let is_running = change.is_some_and(|change| change.replicas == replicas);
-            let site = self.resize().filter(|_| self.has_sites()).map(|it| self.site_name(it.0));
+            let site =
+                self.resize().filter(|_| self.has_sites()).map(|(site, _)| self.site_name(site));
             let whose = site.map_or_else(String::new, |site| format!(" of site {site}"));
             items.push((is_running, format!("the replication factor{whose} becomes {replicas}")));
         }
@@ -238,12 +244,16 @@ impl Layout {
             items.push((change.is_some(), format!("the replica sets are {what}")));
         }
         items.order_by(Ord::cmp);
-        items.into_iter().filter(|(is_running, _)| wanted(*is_running)).map(|it| it.1).collect()
+        items
+            .into_iter()
+            .filter(|(is_running, _)| wanted(*is_running))
+            .map(|(_, text)| text)
+            .collect()
     }
 
     /// The names of some members, sorted and joined by commas.
     pub(super) fn names<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
-        let mut names: Vec<&str> = nodes.into_iter().map(|it| &*self.roles[it].name).collect();
+        let mut names: Vec<&str> = nodes.into_iter().map(|node| &*self.roles[node].name).collect();
         names.order_by(Ord::cmp);
         names.join(", ")
     }
@@ -252,7 +262,7 @@ impl Layout {
     pub(super) fn fewest_copies(&self, sets: impl Iterator<Item = Vec<NodeId>>) -> (u8, u8) {
         let byte = |count: usize| u8::try_from(count).unwrap_or(u8::MAX);
         sets.fold((u8::MAX, u8::MAX), |(copies, zones), set| {
-            let spanned: BTreeSet<&str> = set.iter().map(|it| &*self.roles[it].zone).collect();
+            let spanned: BTreeSet<&str> = set.iter().map(|node| &*self.roles[node].zone).collect();
             (copies.min(byte(set.len())), zones.min(byte(spanned.len())))
         })
     }

@@ -66,7 +66,8 @@ impl Layout {
         let ring = &self.extension.ring;
         let joins: BTreeSet<NodeId> = ring.joining.iter().copied().filter(|&n| is_up(n)).collect();
         let is_late = |node: NodeId| ring.joining.contains(&node) && !joins.contains(&node);
-        let leaving = ring.leaving.iter().filter(|(_, it)| !it.successor.is_some_and(is_late));
+        let leaving =
+            ring.leaving.iter().filter(|(_, departure)| !departure.successor.is_some_and(is_late));
         let leaves: BTreeSet<NodeId> = leaving.map(|(&node, _)| node).collect();
         if joins.is_empty() && leaves.is_empty() && ring.replicas.is_none() && !ring.is_short {
             return None;
@@ -89,13 +90,14 @@ impl Layout {
             (old.capacity > 0 && old.zone == new.zone).then_some((*node, heir))
         };
         let heirs: BTreeMap<NodeId, NodeId> = leaves.iter().filter_map(heir_of).collect_map();
-        let inherit = |set: &Owners| set.iter().map(|it| *heirs.get(it).unwrap_or(it)).collect();
+        let inherit =
+            |set: &Owners| set.iter().map(|node| *heirs.get(node).unwrap_or(node)).collect();
         let table: Vec<Owners> = self.table.iter().map(inherit).collect();
         let is_covered = |node: &NodeId| heirs.contains_key(node) || self.roles[node].capacity == 0;
         let moved = leaves.iter().filter(|node| !is_covered(node));
         let added = joins.iter().filter(|node| !heirs.values().any(|heir| heir == *node));
         let mut changed: BTreeSet<SiteId> =
-            moved.chain(added).map(|&it| self.site_of(it)).collect();
+            moved.chain(added).map(|&node| self.site_of(node)).collect();
         changed.extend(self.sites().filter(|&site| {
             self.wanted_replicas(site) != self.site_replicas(site)
                 || ring.is_short && !self.has_sites() && !self.is_reconciling()
@@ -127,7 +129,9 @@ impl Layout {
         match change.stage {
             Stage::Joint => {
                 mem::swap(&mut self.table, &mut change.other.0);
-                if let Some((site, replicas)) = self.resize().filter(|it| it.1 == change.replicas) {
+                if let Some((site, replicas)) =
+                    self.resize().filter(|(_, replicas)| *replicas == change.replicas)
+                {
                     self.set_site_replicas(site, replicas);
                     self.unqueue_replicas();
                 }
@@ -146,7 +150,7 @@ impl Layout {
     /// Whether the next link of the running change takes this member out of the layout.
     pub(super) fn expels_next(&self, node: NodeId) -> bool {
         let change = self.extension.ring.change.as_ref();
-        change.is_some_and(|it| it.stage == Stage::Moved && it.leaves.contains(&node))
+        change.is_some_and(|change| change.stage == Stage::Moved && change.leaves.contains(&node))
     }
 
     /// Abandons everything that is queued, and the running change unless it has moved.
@@ -166,7 +170,11 @@ impl Layout {
     /// again. A partition without any surviving holder goes to a survivor, empty.
     pub(super) fn force_out(&mut self, lost: &BTreeSet<NodeId>, unix_ms: u64) {
         let change = self.extension.ring.change.take();
-        if self.has_sites() && !planted(ExtraBug::SurvivorsNotReconciled) {
+        let mut must_reconcile = self.has_sites();
+        if planted(ExtraBug::SurvivorsNotReconciled) {
+            must_reconcile = false;
+        }
+        if must_reconcile {
             let former = &mut self.extension.ring.sites.former_replicas;
             *former = (*former).max(Some(self.replicas));
         }
@@ -280,9 +288,12 @@ impl Layout {
                 continue;
             }
             let is_aware = |node: &NodeId| current(*node).is_some();
-            let by_site = !planted(ExtraBug::MoveConfirmedByOtherSite);
-            for group in self.majority_groups(other, by_site) {
-                if group.iter().filter(|it| is_aware(it)).count()
+            let mut groups = self.majority_groups(other, true);
+            if planted(ExtraBug::MoveConfirmedByOtherSite) {
+                groups = self.majority_groups(other, false);
+            }
+            for group in groups {
+                if group.iter().filter(|node| is_aware(node)).count()
                     < meets_every_majority(group.len())
                 {
                     unaware.extend(group.into_iter().filter(|node| !is_aware(node)));
@@ -317,10 +328,13 @@ impl Layout {
             let counts = |&&node: &&NodeId| {
                 !dead.contains(&node) && (!self.is_given_up(node) || is_old && is_up(node))
             };
-            let groups = self.majority_groups(set, !planted(ExtraBug::SiteMajorityGivenUp));
-            groups
-                .iter()
-                .any(|it| it.iter().filter(counts).count() < meets_every_majority(it.len()))
+            let mut groups = self.majority_groups(set, true);
+            if planted(ExtraBug::SiteMajorityGivenUp) {
+                groups = self.majority_groups(set, false);
+            }
+            groups.iter().any(|group| {
+                group.iter().filter(counts).count() < meets_every_majority(group.len())
+            })
         };
         let old_set =
             |id| self.joint_replica_set(id).filter(|_| self.stage() == Some(Stage::Moved));

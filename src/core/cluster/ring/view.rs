@@ -51,7 +51,7 @@ impl<'a> RingView<'a> {
 
     /// Whether a replica answers, and is not rebuilding the partition.
     pub(super) fn is_complete(&self, node: NodeId, id: PartitionId) -> bool {
-        self.cx.is_up(node) && !self.report_of(node).is_some_and(|it| it.is_rebuilding(id))
+        self.cx.is_up(node) && !self.report_of(node).is_some_and(|report| report.is_rebuilding(id))
     }
 
     /// Whether a replica is complete, and has started far enough to serve reads.
@@ -94,7 +94,8 @@ impl<'a> RingView<'a> {
     /// The owners that do not answer and are not given up. No change begins while there are any:
     /// it could not finish, and until then every write would need two quorums.
     pub(super) fn absent_owners(&self, layout: &Layout) -> Vec<NodeId> {
-        let owners = layout.roles.iter().filter(|(_, role)| role.capacity > 0).map(|(&it, _)| it);
+        let owners =
+            layout.roles.iter().filter(|(_, role)| role.capacity > 0).map(|(&node, _)| node);
         owners.filter(|&node| !self.cx.is_up(node) && !layout.is_given_up(node)).collect()
     }
 }

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use super::world::settings;
 use crate::causality::NodeId;
 use crate::cluster::journal::AcceptorRecord;
-use crate::cluster::layout::paxos::{Progress, Proposal, Vote};
+use crate::cluster::layout::paxos::{Proposal, Vote, VoteOutcome};
 use crate::cluster::message::Ballot;
 use crate::cluster::{ClusterId, Layout, LayoutHash, Role};
 
@@ -247,19 +247,19 @@ impl Simulation {
         &mut self,
         node: NodeId,
         ballot: Ballot,
-        vote: impl FnOnce(&mut Proposal, u64) -> Progress,
+        vote: impl FnOnce(&mut Proposal, u64) -> VoteOutcome,
     ) {
         let instance = if self.current.is_none() { 1 } else { 2 };
         let Some(proposal) = &mut self.proposers.get_mut(&node).unwrap().proposal else { return };
         match vote(proposal, instance) {
-            Progress::Waiting | Progress::Nothing => {}
-            Progress::Propose => {
+            VoteOutcome::Waiting | VoteOutcome::Nothing => {}
+            VoteOutcome::Propose => {
                 let (nodes, layout) = proposal.unanswered();
                 let layout = layout.expect("it proposes a value");
                 let envelope = |to| (to, Envelope::Accept(node, ballot, Arc::clone(layout)));
                 self.post.extend(nodes.into_iter().map(envelope));
             }
-            Progress::Elsewhere(members) => {
+            VoteOutcome::Elsewhere(members) => {
                 if self.broken == Mutant::TakesOverAnySet {
                     // Use the fresh member set instead of the value's members.
                     let asked = proposal.acceptors.clone();
@@ -276,12 +276,12 @@ impl Simulation {
                     self.propose(Some((node, members)));
                 }
             }
-            Progress::Recovered(ballot, vote) => {
+            VoteOutcome::Recovered(ballot, vote) => {
                 let memory = &mut self.acceptors.get_mut(&node).unwrap().memory;
                 memory.record.recover(ballot, vote);
                 memory.has_no_vote = false;
             }
-            Progress::Chosen(layout) => self.chosen.push(layout),
+            VoteOutcome::Chosen(layout) => self.chosen.push(layout),
         }
     }
 }
@@ -362,7 +362,7 @@ fn has_wrong_decision(next_generation: u32) -> bool {
     for index in [0, 1] {
         if acceptors[index].accept(first, value(1)).is_ok() {
             let progress = proposal.on_accepted(ids[index], 2, first);
-            believes |= matches!(progress, Progress::Chosen(chosen) if chosen == value(2));
+            believes |= matches!(progress, VoteOutcome::Chosen(chosen) if chosen == value(2));
         }
     }
     assert!(second >= first);

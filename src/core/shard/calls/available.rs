@@ -78,7 +78,10 @@ impl Context<'_> {
     pub(crate) fn begin_available(&mut self, ticket: Ticket, request: &mut Request) {
         let at_one = Box::new(Request { level: Consistency::One, ..request.clone() });
         request.level = Consistency::Sloppy;
-        if !self.may_degrade(&at_one) || planted(ExtraBug::AvailableNeedsMajority) {
+        if planted(ExtraBug::AvailableNeedsMajority) {
+            return;
+        }
+        if !self.may_degrade(&at_one) {
             return;
         }
         let deadline = Deadline::after(self.now.mono, request.left_ms);
@@ -148,7 +151,9 @@ impl Context<'_> {
             | Op::Conflicts { .. }
             | Op::Search(_) => self.plan_internal(at_one) == Path::Plain,
         };
-        is_plain && number.is_none() && self.view.layout().is_some_and(|it| it.roles.len() > 1)
+        is_plain
+            && number.is_none()
+            && self.view.layout().is_some_and(|layout| layout.roles.len() > 1)
     }
 
     /// Whether a replica is expected to answer. A write that one fails to store is unknown and gets

@@ -170,7 +170,9 @@ impl<A> Collector<A> {
 
     /// Stops waiting for the nodes that cannot be reached.
     pub(crate) fn lose_unreachable(&mut self, view: &ShardView) {
-        for call in self.calls.iter_mut().filter(|it| it.is_waiting() && !view.reaches(it.node)) {
+        for call in
+            self.calls.iter_mut().filter(|call| call.is_waiting() && !view.reaches(call.node))
+        {
             call.state = CallState::Lost;
         }
     }
@@ -184,7 +186,7 @@ impl<A> Collector<A> {
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (usize, NodeId)> {
         self.iter()
             .enumerate()
-            .filter_map(|(index, it)| it.is_waiting().then_some((index, it.node)))
+            .filter_map(|(index, call)| call.is_waiting().then_some((index, call.node)))
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -198,8 +200,9 @@ impl<A> Collector<A> {
     /// Removes all calls, and returns their answers.
     pub(crate) fn take_answers(&mut self) -> impl Iterator<Item = A> {
         let states = self.calls.drain(..).map(|call| call.state);
-        states
-            .filter_map(|it| if let CallState::Answered(answer) = it { Some(answer) } else { None })
+        states.filter_map(
+            |state| if let CallState::Answered(answer) = state { Some(answer) } else { None },
+        )
     }
 
     pub(crate) fn has_answered(&self, node: NodeId) -> bool {
@@ -222,7 +225,8 @@ impl<A> Collector<A> {
     }
 
     fn problems_of_uncalled(&self, view: &ShardView, quorum: Quorum<'_>) -> Vec<String> {
-        let down = quorum.members().filter(|&it| !view.reaches(it) && self.index_of(it).is_none());
+        let down =
+            quorum.members().filter(|&node| !view.reaches(node) && self.index_of(node).is_none());
         down.map(|node| view.unreachable(node)).collect()
     }
 
@@ -234,7 +238,8 @@ impl<A> Collector<A> {
     /// Like `unavailable`, for when even the waiting calls could not complete the quorum. The fault
     /// does not blame those calls.
     pub(crate) fn too_few_left(&self, view: &ShardView, quorum: Quorum<'_>) -> Fault {
-        let failed = self.iter().filter(|it| !it.is_waiting()).filter_map(|it| it.problem(view));
+        let failed =
+            self.iter().filter(|call| !call.is_waiting()).filter_map(|call| call.problem(view));
         let problems: Vec<String> = failed.chain(self.problems_of_uncalled(view, quorum)).collect();
         unavailable(quorum.size(), self.answers().count(), &problems)
     }
@@ -298,7 +303,7 @@ impl<A> Collector<A> {
         self.iter().any(|call| {
             call.is_waiting()
                 && self.deadline.is_in_first_half(call.sent, now)
-                && cx.is_worth_awaiting(work, (call.node, call.sent), next)
+                && cx.is_worth_awaiting(work, call.node, call.sent, next)
         })
     }
 

@@ -65,7 +65,7 @@ impl Context<'_> {
     /// The condition of the node that forbids `duty`, if any.
     #[inline]
     pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
-        duty.rule().forbidden_by.iter().copied().find(|&it| self.is(it))
+        duty.rule().forbidden_by.iter().copied().find(|&condition| self.is(condition))
     }
 
     /// Refuses a request that needs `duty`, if a condition of the node forbids that duty.
@@ -76,7 +76,7 @@ impl Context<'_> {
     /// The condition for which this node should leave a duty to other replicas.
     #[inline]
     pub(crate) fn reason_to_avoid(&self, duty: Duty) -> Option<Condition> {
-        duty.rule().avoided_when.iter().copied().find(|&it| self.is(it))
+        duty.rule().avoided_when.iter().copied().find(|&condition| self.is(condition))
     }
 
     /// The fault for a request that a condition has stopped before anything was applied.
@@ -159,7 +159,10 @@ impl Context<'_> {
     /// Refuses to lead a write while the disk hangs, unless its quorum needs this replica.
     pub(crate) fn check_disk(&self, quorum: Quorum<'_>) -> Result<(), Fault> {
         let Some(condition) = self.reason_to_avoid(Duty::LeadWrite) else { return Ok(()) };
-        if self.is_needed_for(quorum) || planted(ExtraBug::StalledReplicaLeads) {
+        if planted(ExtraBug::StalledReplicaLeads) {
+            return Ok(());
+        }
+        if self.is_needed_for(quorum) {
             return Ok(());
         }
         sometimes!("a replica with a stalled disk declined to lead a write");
@@ -180,12 +183,14 @@ impl Context<'_> {
         let has_log = self
             .partitions
             .able_to(Duty::ServeReads, id)
-            .is_some_and(|it| it.clock().newest_log_actor().is_some());
-        let draws = (cause == Cause::Comparison && has_log
+            .is_some_and(|owned| owned.clock().newest_log_actor().is_some());
+        let mut draws = (cause == Cause::Comparison && has_log
             || cause == Cause::Sync && items.iter().all(is_of_log))
             && self.is_needed_by_log(id)
-            && used <= self.health.reserve_bytes
-            && !planted(ExtraBug::FullReplicaStaysBehind);
+            && used <= self.health.reserve_bytes;
+        if planted(ExtraBug::FullReplicaStaysBehind) {
+            draws = false;
+        }
         if draws {
             sometimes!("a full replica caught up from its reserve");
             self.health.reserve_used = used;

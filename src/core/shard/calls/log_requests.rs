@@ -91,7 +91,8 @@ pub(crate) fn submit_keyed(
     origin: Origin,
     request: Request,
 ) -> Result<(), Fault> {
-    let (left_ms, seen) = (request.left_ms, request.session.as_ref().map(|it| it.seen.clone()));
+    let (left_ms, seen) =
+        (request.left_ms, request.session.as_ref().map(|session| session.seen.clone()));
     let (place, job) = build_job(cx, origin, request)?;
     submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
     Ok(())
@@ -131,7 +132,8 @@ pub(crate) fn submit_blocking(
 pub(crate) fn submit_step(
     cx: &mut Context<'_>,
     origin: Origin,
-    (partition, left_ms): (PartitionId, u32),
+    partition: PartitionId,
+    left_ms: u32,
     step: Step,
     copies: Copies,
 ) {
@@ -144,7 +146,9 @@ pub(crate) fn submit_step(
 pub(crate) fn ask_for_outcome(
     cx: &mut Context<'_>,
     origin: Origin,
-    (id, key, left_ms): (RequestId, Key, u32),
+    id: RequestId,
+    key: Key,
+    left_ms: u32,
     plain: Option<Settled>,
 ) {
     let has_log = cx.view.supports(Capability::Consensus);
@@ -229,7 +233,8 @@ pub(crate) fn build_job(
 fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<KeyPlacement, Fault> {
     let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
     let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
-    let many = command.into_iter().flat_map(Command::keys).chain(items.iter().map(|it| &it.key));
+    let many =
+        command.into_iter().flat_map(Command::keys).chain(items.iter().map(|item| &item.key));
     let mut keys = op.key().into_iter().chain(many);
     let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
     let place = cx.place_for(origin, keys.next().ok_or_else(no_key)?)?;

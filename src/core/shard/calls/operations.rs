@@ -204,7 +204,7 @@ impl Operations {
 
     /// The waiting operations of one type.
     pub(crate) fn iter<O: Operation>(&self) -> impl Iterator<Item = &O> {
-        self.running.values().filter_map(|(_, it)| <dyn Any>::downcast_ref(&**it))
+        self.running.values().filter_map(|(_, operation)| <dyn Any>::downcast_ref(&**operation))
     }
 
     /// Removes an operation, if it is waiting and of this type.
@@ -221,7 +221,9 @@ impl Operations {
     ) {
         for (&id, (wake, operation)) in &mut self.running {
             let operation = <dyn Any>::downcast_mut::<O>(&mut **operation);
-            let Some(operation) = operation.filter(|it| is_chosen(it)) else { continue };
+            let Some(operation) = operation.filter(|operation| is_chosen(operation)) else {
+                continue;
+            };
             change(operation);
             self.timers.remove(&(*wake, id));
             *wake = operation.wake();

@@ -165,7 +165,7 @@ impl Context<'_> {
     pub(crate) fn delay_ms(&self, work: Work, node: NodeId) -> u64 {
         let (pace, now) = (&self.latency.pace, self.now.mono);
         let [read, mut vote, write, page, search] =
-            pace.nodes.get(&node).map_or([0; KINDS], |it| it.delays.map(|peak| peak.get(now)));
+            pace.nodes.get(&node).map_or([0; KINDS], |peer| peer.delays.map(|peak| peak.get(now)));
         if self.view.is_me(node) {
             // A stalled disk does not count as busy.
             vote = if self.stalled_since().is_some() { 0 } else { vote.max(self.disk_wait_ms()) };
@@ -190,7 +190,8 @@ impl Context<'_> {
     pub(crate) fn is_worth_awaiting(
         &self,
         work: Work,
-        (node, sent): (NodeId, Mono),
+        node: NodeId,
+        sent: Mono,
         other: Option<NodeId>,
     ) -> bool {
         let limit_ms = other.map_or(u64::MAX, |other| SICK_FACTOR * self.delay_ms(work, other));

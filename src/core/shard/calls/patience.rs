@@ -76,7 +76,8 @@ impl Patience<'_> {
     pub(crate) fn ends(self, cx: &Context<'_>) -> Mono {
         let (now, round_trips) = (cx.now.mono, &cx.latency.round_trips);
         let farthest_ms = |nodes: &[NodeId]| round_trips.farthest_ms(nodes.iter().copied());
-        let longest_ms = |it: Demand| if it.is_local() { 0 } else { round_trips.longest_ms() };
+        let longest_ms =
+            |demand: Demand| if demand.is_local() { 0 } else { round_trips.longest_ms() };
         now.plus_ms(match self {
             Self::Hedge(node) => return cx.latency.hedge_at(node, now),
             Self::Read(node) => return cx.latency.read_timeout(node, now),

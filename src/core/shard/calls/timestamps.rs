@@ -29,7 +29,10 @@ impl Context<'_> {
     }
 
     fn follows_fastest_clock(&self) -> bool {
-        self.view.supports(Capability::OrderedWrites) && !planted(ExtraBug::SetTrustsOwnClock)
+        if planted(ExtraBug::SetTrustsOwnClock) {
+            return false;
+        }
+        self.view.supports(Capability::OrderedWrites)
     }
 
     /// Refuses to lead a write that depends on a suspect clock. Another replica may lead it.

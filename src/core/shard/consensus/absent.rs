@@ -31,8 +31,12 @@ pub(super) const REPLY: Reply = Reply::Unchanged { existed: false, shown: None }
 
 /// Whether a job is a delete that need not be written if its keys are absent.
 pub(super) fn may_be_read(job: &Job) -> bool {
+    let mut needs_one_copy = matches!(job.copies, Copies::Any(..=1));
+    if planted(ExtraBug::AbsentDeleteNeverWritten) {
+        needs_one_copy = true;
+    }
     is_delete(&job.task)
-        && (matches!(job.copies, Copies::Any(..=1)) || planted(ExtraBug::AbsentDeleteNeverWritten))
+        && needs_one_copy
         && (job.id.is_none() || job.has_node_id())
         && !job.is_retry
         && !job.has_session

@@ -51,5 +51,8 @@ fn agrees(read: &KeyBasis, other: &Object, has_plain_writes: bool) -> bool {
     // (`leader/round/majority_read.rs`).
     let catches_up =
         read.is_written && read.dots.iter().all(|&dot| dot.actor.is_log() || other.ctx.covers(dot));
-    !knows_more && (catches_up || !knows_less() || planted(Bug::LogReadNotWrittenBack))
+    if planted(Bug::LogReadNotWrittenBack) {
+        return !knows_more;
+    }
+    !knows_more && (catches_up || !knows_less())
 }

@@ -38,7 +38,7 @@ const PARTITIONS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Collector {
     /// The partitions that this shard sweeps.
-    partitions: BTreeMap<PartitionId, Schedule>,
+    partitions: BTreeMap<PartitionId, SweepSchedule>,
     next_survey: Mono,
     busy_until: Mono,
     /// Whether anything has happened since the last survey.
@@ -58,7 +58,7 @@ pub(crate) struct Collector {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Schedule {
+struct SweepSchedule {
     /// The newest put of the partition at the last survey.
     newest: Seq,
     interval_ms: u64,
@@ -101,7 +101,7 @@ impl Collector {
     ) {
         let request = self.running.remove(&partition).expect("it was sent from here");
         let is_sweep = request.keys.is_empty();
-        if swept.as_ref().is_some_and(|it| it.found_garbage) {
+        if swept.as_ref().is_some_and(|sweep| sweep.found_garbage) {
             self.is_fruitful |= is_sweep;
             return self.send(cx, partition, request);
         }
@@ -125,7 +125,7 @@ impl Collector {
     /// Sends requests for dropped heads, to each partition in turn.
     fn free_dropped(&mut self, cx: &mut Context<'_>) {
         while self.running.len() < PARTITIONS_MAX {
-            let first = PartitionId(self.last_served.map_or(0, |it| it.0 + 1));
+            let first = PartitionId(self.last_served.map_or(0, |last| last.0 + 1));
             let mut waiting = self.dropped.range(first..).chain(self.dropped.range(..first));
             let next = waiting.find(|(partition, _)| !self.running.contains_key(partition));
             let Some((&partition, DroppedHeads(heads))) = next else { return };
@@ -144,7 +144,7 @@ impl Collector {
         }
         if self.current.is_none()
             && let Some((&partition, schedule)) =
-                self.partitions.iter_mut().min_by_key(|it| it.1.due)
+                self.partitions.iter_mut().min_by_key(|(_, schedule)| schedule.due)
             && schedule.due <= cx.now.mono
         {
             schedule.interval_ms = INTERVAL_MS_MAX.min(2 * schedule.interval_ms);
@@ -175,21 +175,23 @@ impl Collector {
     fn survey(&mut self, cx: &mut Context<'_>) {
         let (now, known) = (cx.now.mono, mem::take(&mut self.partitions));
         let soon = now.plus_ms(INTERVAL_MS_MIN);
-        for owned in cx.partitions.iter().filter(|it| cx.table.count(it.id(), PAGE_BUCKET) > 0) {
+        for owned in
+            cx.partitions.iter().filter(|owned| cx.table.count(owned.id(), PAGE_BUCKET) > 0)
+        {
             let Some(quorums) = super::log_quorums(cx, owned.id()) else { continue };
             if quorums.current.iter().copied().find(|&node| cx.view.reaches(node)) != cx.view.me() {
                 continue;
             }
             let changed =
-                Schedule { newest: owned.newest(), interval_ms: INTERVAL_MS_MIN, due: soon };
+                SweepSchedule { newest: owned.newest(), interval_ms: INTERVAL_MS_MIN, due: soon };
             let schedule = match known.get(&owned.id()) {
                 Some(&old) if old.newest == changed.newest => old,
-                Some(old) => Schedule { due: old.due.min(soon), ..changed },
+                Some(old) => SweepSchedule { due: old.due.min(soon), ..changed },
                 None => changed,
             };
             self.partitions.insert(owned.id(), schedule);
         }
-        for owned in cx.partitions.iter_mut().filter(|it| !it.dropped.0.is_empty()) {
+        for owned in cx.partitions.iter_mut().filter(|owned| !owned.dropped.0.is_empty()) {
             self.dropped.entry(owned.id()).or_default().extend(mem::take(&mut owned.dropped.0));
             self.busy_until = now.plus_ms(BUSY_MS);
         }

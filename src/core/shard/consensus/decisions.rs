@@ -40,7 +40,7 @@ impl HeldDecisions {
 
     fn hold_unaccompanied(&mut self, now: Mono, messages: &mut Vec<(NodeId, Message)>) {
         let mut addressed = SmallVec::<[NodeId; 8]>::new();
-        for (to, _) in messages.iter().filter(|it| !is_decision(it)) {
+        for (to, _) in messages.iter().filter(|message| !is_decision(message)) {
             if !addressed.contains(to) {
                 addressed.push(*to);
             }
@@ -53,7 +53,7 @@ impl HeldDecisions {
 }
 
 fn is_decision((_, message): &(NodeId, Message)) -> bool {
-    message.as_consensus().is_some_and(|it| matches!(it.body, Body::Decided(_)))
+    message.as_consensus().is_some_and(|envelope| matches!(envelope.body, Body::Decided(_)))
 }
 
 #[cfg(test)]

@@ -48,7 +48,9 @@ pub(super) struct Env<'a, 'b> {
 fn has_pages(entry: &LogEntry) -> bool {
     let is_small = entry.items.len() <= BATCH_KEYS_MAX;
     let buckets = entry.items.iter().rev().map(|item| item.key.bucket);
-    buckets.take_while(|it| is_small || it.is_internal()).any(|it| it == PAGE_BUCKET)
+    buckets
+        .take_while(|bucket| is_small || bucket.is_internal())
+        .any(|bucket| bucket == PAGE_BUCKET)
         || entry.items.first().is_some_and(|item| item.key.bucket == PAGE_BUCKET)
 }
 
@@ -165,7 +167,7 @@ impl Env<'_, '_> {
         // A leader has applied its entry together with its vote.
         let clock = self.owned().clock();
         let is_applied =
-            entry.items.iter().rev().all(|it| it.dots.iter().all(|&dot| clock.contains(dot)));
+            entry.items.iter().rev().all(|item| item.dots.iter().all(|&dot| clock.contains(dot)));
         if is_applied && !self.owned().undo.is_torn() {
             return true;
         }
@@ -234,14 +236,15 @@ impl Env<'_, '_> {
             return 0;
         }
         let clock = self.owned().clock();
-        let is_merged = |it: &ReplicaItem| it.dots.first().is_some_and(|&dot| clock.contains(dot));
+        let is_merged =
+            |item: &ReplicaItem| item.dots.first().is_some_and(|&dot| clock.contains(dot));
         entry.items.partition_point(is_merged).saturating_sub(COLD_READS_MAX)
     }
 
     /// The short path for an entry with one write (`replica/partition/successor.rs`).
     fn merge_successor(&mut self, entry: &LogEntry) -> Option<Box<Record>> {
         let (item, others) = entry.items.split_first()?;
-        let is_single = item.dots.len() == 1 && others.iter().all(|it| it.dots.is_empty());
+        let is_single = item.dots.len() == 1 && others.iter().all(|other| other.dots.is_empty());
         if !is_single
             || item.key.bucket.is_internal()
             || self.has_snapshots()

@@ -86,7 +86,9 @@ impl ShownRound {
             } else if Ledger::is_key(stored) {
                 let intents = Ledger::of(object).unwrap_or_default().intents;
                 let locks = intents.iter().flat_map(|intent| &intent.locks);
-                ids.extend(locks.filter(|it| it.token == key.token).filter_map(|it| it.round));
+                ids.extend(
+                    locks.filter(|lock| lock.token == key.token).filter_map(|lock| lock.round),
+                );
             }
         };
         if record.key.bucket != ACCEPTOR_BUCKET {

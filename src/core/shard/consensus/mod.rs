@@ -292,9 +292,10 @@ impl Consensus {
             return;
         }
         let has_started = mem::replace(&mut self.has_started, true);
-        let with_undo = cx.partitions.iter().filter(|it| it.undo.length() > 0);
+        let with_undo = cx.partitions.iter().filter(|owned| owned.undo.length() > 0);
         cx.partitions.torn = with_undo.map(Partition::id).collect();
-        let owned: Vec<_> = cx.partitions.iter().map(|it| (it.id(), it.is_rebuilding())).collect();
+        let owned: Vec<_> =
+            cx.partitions.iter().map(|owned| (owned.id(), owned.is_rebuilding())).collect();
         for (partition, is_rebuilding) in owned {
             let Some(quorums) = log_quorums(cx, partition) else { continue };
             if cx.table.count(partition, LEDGER_BUCKET) > 0 {
@@ -314,7 +315,7 @@ impl Consensus {
             }
         }
         let logs = self.logs.keys();
-        let gone: Vec<_> = logs.filter(|&it| log_quorums(cx, it).is_none()).collect();
+        let gone: Vec<_> = logs.filter(|&id| log_quorums(cx, id).is_none()).collect();
         self.due.extend(gone);
         for token in mem::take(&mut self.damaged) {
             self.on_corruption(cx, token);
@@ -350,7 +351,8 @@ impl Consensus {
         message: Message,
     ) -> Option<Message> {
         let Route::Partition(id) = message.route() else { return Some(message) };
-        let Some(owned) = cx.partitions.owned(id).filter(|it| it.doubt.holds_up(it, &message))
+        let Some(owned) =
+            cx.partitions.owned(id).filter(|owned| owned.doubt.holds_up(owned, &message))
         else {
             return Some(message);
         };
@@ -441,12 +443,12 @@ fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'
     cx.view.layout().filter(|layout| layout.supports(Capability::Consensus))?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
     let is_member =
-        quorums.current.contains(&me) || quorums.target.is_some_and(|it| it.contains(&me));
+        quorums.current.contains(&me) || quorums.target.is_some_and(|target| target.contains(&me));
     (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
 }
 
-fn send_to_log(cx: &mut Context<'_>, to: NodeId, it: Envelope) {
-    cx.send_consensus(Seq(0), to, Box::new(it));
+fn send_to_log(cx: &mut Context<'_>, to: NodeId, envelope: Envelope) {
+    cx.send_consensus(Seq(0), to, Box::new(envelope));
 }
 
 impl ConsensusLogs for Consensus {

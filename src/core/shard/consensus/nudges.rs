@@ -44,8 +44,12 @@ impl Nudges {
             if Quorum::majority(cx.view.replicas(partition)).is_reachable(cx.view) {
                 self.request_after_silence(partition);
                 // After a restart many logs need a barrier, and a request waits for this one.
-                if cx.partitions.owned(partition).is_some_and(|it| it.locks.guards.is_forgotten()) {
-                    self.queue.retain(|&it| it != partition);
+                if cx
+                    .partitions
+                    .owned(partition)
+                    .is_some_and(|owned| owned.locks.guards.is_forgotten())
+                {
+                    self.queue.retain(|&queued| queued != partition);
                     self.queue.push_front(partition);
                 }
             }
@@ -60,7 +64,8 @@ impl Nudges {
     pub(super) fn on_end(
         &mut self,
         cx: &mut Context<'_>,
-        (partition, barrier): (PartitionId, u32),
+        partition: PartitionId,
+        barrier: u32,
         is_answered: bool,
     ) {
         self.running -= 1;
@@ -70,7 +75,7 @@ impl Nudges {
             cx.partitions.has_unlocked |= had_guards;
         }
         let owned = cx.partitions.owned_mut(partition);
-        if owned.is_some_and(|it| it.retries.end_barrier(barrier, is_answered)) {
+        if owned.is_some_and(|owned| owned.retries.end_barrier(barrier, is_answered)) {
             cx.repairs.wake(cx.now.mono);
         }
     }

@@ -61,7 +61,7 @@ impl PageCache {
     }
 
     pub(super) fn begin_round(&mut self, partition: PartitionId, position: Position) {
-        if self.positions.get(&partition).is_some_and(|it| *it != Some(position)) {
+        if self.positions.get(&partition).is_some_and(|cached| *cached != Some(position)) {
             self.forget(partition);
         }
     }
@@ -102,12 +102,15 @@ impl PageCache {
     }
 
     pub(super) fn remove(&mut self, partition: PartitionId, id: PageId) {
-        self.bytes -= self.pages.remove(&(partition, id)).map_or(0, |it| it.memory_bytes());
+        self.bytes -= self.pages.remove(&(partition, id)).map_or(0, |page| page.memory_bytes());
     }
 
     /// Drops the pages of a partition.
     pub(super) fn forget(&mut self, partition: PartitionId) {
-        if planted(ExtraBug::StalePagesKept) || self.positions.remove(&partition).is_none() {
+        if planted(ExtraBug::StalePagesKept) {
+            return;
+        }
+        if self.positions.remove(&partition).is_none() {
             return;
         }
         while let Some((&(owner, id), _)) = self.pages.range((partition, PageId::FIRST)..).next()
@@ -120,7 +123,8 @@ impl PageCache {
     /// Moves the hand to the next unused page and drops that, or else back to the start.
     fn evict(&mut self) {
         let mut rest = self.pages.range_mut(self.hand.unwrap_or((PartitionId(0), PageId::FIRST))..);
-        self.hand = rest.find_map(|(name, it)| (!std::mem::take(&mut it.is_used)).then_some(*name));
+        self.hand =
+            rest.find_map(|(name, page)| (!std::mem::take(&mut page.is_used)).then_some(*name));
         if let Some((partition, id)) = self.hand {
             self.remove(partition, id);
         }

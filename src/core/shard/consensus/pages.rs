@@ -182,7 +182,10 @@ impl Env<'_, '_> {
 
     fn has_patch(&mut self, patch_id: PageId) -> bool {
         let token = self.page_key(patch_id).token;
-        is_in_index(self.cx.table, token) && !planted(ExtraBug::PatchOutlivesPage)
+        if planted(ExtraBug::PatchOutlivesPage) {
+            return false;
+        }
+        is_in_index(self.cx.table, token)
     }
 
     pub(super) fn page_key(&self, id: PageId) -> Key {
@@ -200,7 +203,9 @@ impl Env<'_, '_> {
     pub(super) fn fetch_page(&mut self, id: PageId) -> Fetch<Option<Bytes>> {
         match self.fetch(&self.page_key(id), true) {
             // The entries are ordered by their dots, and so as the log wrote them.
-            Fetch::Found(mut object) => Fetch::Found(object.entries.pop().map(|it| it.payload)),
+            Fetch::Found(mut object) => {
+                Fetch::Found(object.entries.pop().map(|entry| entry.payload))
+            }
             Fetch::Waiting => Fetch::Waiting,
             Fetch::Corrupt => Fetch::Corrupt,
         }

@@ -74,7 +74,8 @@ impl RecentResults {
         let payload =
             carrier.and_then(|item| with_values(item.object.entries.first()?, &entry.items));
         if parent.is_none() || *parent != self.last || entry.items.is_empty() {
-            let earlier = payload.as_ref().and_then(|it| postcard::take_from_bytes::<u64>(it).ok());
+            let earlier =
+                payload.as_ref().and_then(|bytes| postcard::take_from_bytes::<u64>(bytes).ok());
             let missed_ms = earlier.map_or(window.newest_ms, |(earlier_ms, _)| earlier_ms);
             self.forgotten_ms = self.forgotten_ms.max(missed_ms);
         }
@@ -91,8 +92,11 @@ impl RecentResults {
         let created_ms = created_ms(id)?;
         let entries = self.entries.iter().rev().take_while(|cached| cached.newest_ms >= created_ms);
         let decoded =
-            entries.filter_map(|it| postcard::from_bytes::<(u64, Replies)>(&it.payload).ok());
-        decoded.flat_map(|(_, replies)| replies).find(|it| it.0 == id).map(|(_, reply)| reply)
+            entries.filter_map(|entry| postcard::from_bytes::<(u64, Replies)>(&entry.payload).ok());
+        decoded
+            .flat_map(|(_, replies)| replies)
+            .find(|(other, _)| *other == id)
+            .map(|(_, reply)| reply)
     }
 
     /// The newest time of an id that an entry up to `head` may hold and that `find` does not know.
@@ -110,7 +114,8 @@ impl RecentResults {
     pub(super) fn evict(&mut self, now: Mono, other_bytes: usize) {
         loop {
             let is_crowded = self.is_crowded(other_bytes);
-            let Some(cached) = self.entries.pop_front_if(|it| is_crowded || it.expiry <= now)
+            let Some(cached) =
+                self.entries.pop_front_if(|cached| is_crowded || cached.expiry <= now)
             else {
                 break;
             };

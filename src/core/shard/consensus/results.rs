@@ -313,12 +313,14 @@ impl<'a> RoundResults<'a> {
     /// The same as [`Self::replay`], for a transaction across partitions with these `keys` here.
     pub(super) fn replay_step(&self, request: RequestName, keys: &[Key]) -> Option<Reply> {
         let RequestName { id, fingerprint, is_retry, .. } = request;
-        let found = self.cache.of_id(&self.fresh, id).find(|(token, it)| {
-            it.kind != Kind::Fenced || keys.iter().any(|key| key.token == *token)
+        let found = self.cache.of_id(&self.fresh, id).find(|(token, result)| {
+            result.kind != Kind::Fenced || keys.iter().any(|key| key.token == *token)
         });
         match found {
-            Some((_, it)) if it.kind == Kind::Fenced || it.fingerprint == fingerprint => {
-                Some(decode(&it.reply, id))
+            Some((_, result))
+                if result.kind == Kind::Fenced || result.fingerprint == fingerprint =>
+            {
+                Some(decode(&result.reply, id))
             }
             Some(_) => Some(Reply::Fault(Fault::RequestIdReused { request_id: id })),
             None if is_retry => self.unrecorded_reply(id),
@@ -352,12 +354,13 @@ impl<'a> RoundResults<'a> {
     /// Answers OUTCOME. An id that was certainly never applied is fenced from now on.
     pub(super) fn outcome(&mut self, result_key: ResultKey) -> Settled {
         let (id, token) = result_key;
-        let is_meant = |(of, it): &(Token, &StoredResult)| {
-            *of == token || matches!(it.kind, Kind::Batch | Kind::Spanning)
+        let is_meant = |(of, result): &(Token, &StoredResult)| {
+            *of == token || matches!(result.kind, Kind::Batch | Kind::Spanning)
         };
         let recorded = self.cache.of_id(&self.fresh, id).find(is_meant);
-        let has_committed = recorded.is_some_and(|(_, it)| it.kind == Kind::Spanning);
-        let found = recorded.map(|(_, it)| decode(&it.reply, id)).or_else(|| self.in_memory(id));
+        let has_committed = recorded.is_some_and(|(_, result)| result.kind == Kind::Spanning);
+        let found =
+            recorded.map(|(_, result)| decode(&result.reply, id)).or_else(|| self.in_memory(id));
         let (known, detail) = match found {
             Some(reply) if reply.has_written() || has_committed => {
                 (Known::Applied, "the log holds its result")
@@ -409,7 +412,10 @@ impl<'a> RoundResults<'a> {
 
     /// The result of a coordinator's first attempt.
     fn in_memory(&self, id: RequestId) -> Option<Reply> {
-        if id.is_given() || planted(ExtraBug::LogRetryAppliedTwice) {
+        if planted(ExtraBug::LogRetryAppliedTwice) {
+            return None;
+        }
+        if id.is_given() {
             return None;
         }
         let carried = self.carried.iter().find(|(other, _)| *other == id);
@@ -438,7 +444,8 @@ fn is_ahead(id: RequestId, unix_ms: u64, lead_ms: u64) -> bool {
 pub(super) fn requests_in(item: &ReplicaItem) -> Vec<(Dot, RequestId)> {
     let is_record = item.key.bucket == RESULT_BUCKET && !item.dots.is_empty();
     let entry = item.object.entries.first().filter(|_| is_record);
-    let results: Option<Results> = entry.and_then(|it| postcard::from_bytes(&it.payload).ok());
+    let results: Option<Results> =
+        entry.and_then(|entry| postcard::from_bytes(&entry.payload).ok());
     let written = results.into_iter().flatten().filter_map(|((id, _), result)| {
         let Reply::Written(written) = decode(&result.reply, id) else { return None };
         Some((written.dot, id))

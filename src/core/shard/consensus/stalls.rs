@@ -53,7 +53,9 @@ impl Stalls {
         if self.due.take().is_none() {
             return;
         }
-        while let Some(partition) = self.failing.map(|it| it.0).or(self.suspects.first().copied()) {
+        while let Some(partition) =
+            self.failing.map(|failing| failing.0).or(self.suspects.first().copied())
+        {
             if Quorum::majority(cx.view.replicas(partition)).is_reachable(cx.view) {
                 let distance_ms = REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
                 let distance_ms = u32::try_from(distance_ms).expect("round trips are bounded");
@@ -93,7 +95,7 @@ impl Stalls {
 
     fn clear(&mut self, partition: PartitionId) {
         self.suspects.remove(&partition);
-        self.failing.take_if(|it| it.0 == partition);
+        self.failing.take_if(|failing| failing.0 == partition);
     }
 }
 

@@ -94,10 +94,9 @@ impl Env<'_, '_> {
     pub(crate) fn read_undo(&mut self, number: u64) -> Fetch<Option<Undo>> {
         let key = undo_key(self.cx, self.partition, number);
         match self.cx.loader.get(self.cx.table, &key, Reader::Consensus).0 {
-            Lookup::Found(object) => object
-                .entries
-                .first()
-                .map_or(Fetch::Corrupt, |it| Fetch::Found(postcard::from_bytes(&it.payload).ok())),
+            Lookup::Found(object) => object.entries.first().map_or(Fetch::Corrupt, |entry| {
+                Fetch::Found(postcard::from_bytes(&entry.payload).ok())
+            }),
             Lookup::Absent | Lookup::Unknown => Fetch::Corrupt,
             Lookup::Cold => {
                 self.is_stalled = true;

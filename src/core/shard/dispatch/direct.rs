@@ -52,7 +52,8 @@ pub trait Direct {
 impl Shard {
     pub(crate) fn admits_direct(&mut self, now: Now, bucket: BucketId) -> bool {
         let view = &self.shared.view;
-        let Some(layout) = view.layout().filter(|it| it.replica_set(PartitionId(0)).len() == 1)
+        let Some(layout) =
+            view.layout().filter(|layout| layout.replica_set(PartitionId(0)).len() == 1)
         else {
             return false;
         };
@@ -94,11 +95,15 @@ impl Shard {
         let (lookup, depends_on) = table.get(key);
         let mut entries = in_memory(lookup)?.entries;
         let (entry, has_siblings) = (entries.pop(), !entries.is_empty());
-        let is_durable =
-            depends_on <= self.shared.loopback.durable() || planted(Bug::ReplyBeforeDurable);
+        let mut is_durable = depends_on <= self.shared.loopback.durable();
+        if planted(Bug::ReplyBeforeDurable) {
+            is_durable = true;
+        }
         if has_siblings
             || !is_durable
-            || entry.as_ref().is_some_and(|it| it.is_part() || Kind::of(it) != Kind::String)
+            || entry
+                .as_ref()
+                .is_some_and(|entry| entry.is_part() || Kind::of(entry) != Kind::String)
         {
             return Err(Declined);
         }
@@ -108,8 +113,10 @@ impl Shard {
     pub(crate) fn set_direct(
         &mut self,
         now: Now,
-        (table, out): (&mut dyn Table, &mut Output),
-        (key, value): (&Key, Bytes),
+        table: &mut dyn Table,
+        out: &mut Output,
+        key: &Key,
+        value: Bytes,
         context: &WriteContext,
     ) -> Result<(), Declined> {
         let partition = self.direct_partition(key)?;
@@ -128,7 +135,7 @@ impl Shard {
             return Err(Declined);
         }
         let write = Write::new(key.clone(), Some(value), Expiry::Never, cx.timestamp());
-        let owned = cx.partitions.owned_mut(partition).filter(|it| it.may(Duty::LeadWrite));
+        let owned = cx.partitions.owned_mut(partition).filter(|owned| owned.may(Duty::LeadWrite));
         let WriteEffect::Change(record) =
             owned.ok_or(Declined)?.mint(stored, write, now.unix_ms).effect
         else {
@@ -141,7 +148,8 @@ impl Shard {
     pub(crate) fn acknowledge_direct(
         &mut self,
         now: Now,
-        (table, out): (&mut dyn Table, &mut Output),
+        table: &mut dyn Table,
+        out: &mut Output,
         ticket: Ticket,
     ) {
         let mut cx = self.shared.context(now, table, out);
@@ -168,7 +176,7 @@ impl Shard {
             && shared
                 .partitions
                 .able_to(Duty::ServeReads, partition)
-                .is_some_and(|it| !it.locks.cover(Keys::At(key.token)))
+                .is_some_and(|owned| !owned.locks.cover(Keys::At(key.token)))
             && !queues.parked.blocks(key.token)
             && !queues.behind.blocks(key.token);
         is_free.then_some(partition).ok_or(Declined)

@@ -92,7 +92,7 @@ impl Features {
     ) {
         let own_epoch = cx.view.ring_epoch();
         while let Some(Input::Peer { from, message }) =
-            inputs.pop_front_if(|it| it.is_consensus_message())
+            inputs.pop_front_if(|input| input.is_consensus_message())
             && let Some((epoch, envelope)) = message.into_consensus()
         {
             if epoch == own_epoch {
@@ -127,7 +127,9 @@ impl Features {
             self.release_held(cx);
         }
         self.run_evictor(cx);
-        self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
+        self.observers.with(cx, |cx, observers| {
+            notifications::run(cx, &mut observers.notifier, &mut self.redis);
+        });
         self.run_loopback(cx);
         self.sweeper.take_news(cx);
         self.observers.catch_up(cx);
@@ -208,12 +210,14 @@ impl Features {
         self.batch_logs.on_timer(cx);
         expiry::on_timer(cx);
         self.sweeper.on_timer(cx);
-        self.observers.with(cx, |cx, it| notifications::run(cx, &mut it.notifier, &mut self.redis));
+        self.observers.with(cx, |cx, observers| {
+            notifications::run(cx, &mut observers.notifier, &mut self.redis);
+        });
         self.anti_entropy.on_timer(cx, &self.ring);
         self.content_check.on_timer(cx);
         self.hints.on_timer(cx);
-        self.observers.with(cx, |cx, it| feed::on_timer(cx, &mut it.feed));
-        self.observers.with(cx, |cx, it| changes::on_timer(cx, &mut it.journal));
+        self.observers.with(cx, |cx, observers| feed::on_timer(cx, &mut observers.feed));
+        self.observers.with(cx, |cx, observers| changes::on_timer(cx, &mut observers.journal));
         self.on_ring_timer(cx);
         if holds::on_timer(cx) {
             self.release_held(cx);
@@ -288,7 +292,9 @@ impl Features {
                 }
                 self.anti_entropy.on_clock_summary(cx, from, partition, clock, wants_answer);
             }
-            ref it if let Some(call) = answered_call(it) => self.on_answer(cx, from, call, message),
+            ref answer if let Some(call) = answered_call(answer) => {
+                self.on_answer(cx, from, call, message);
+            }
             Message::Confirm(message) => self.reads.on_message(cx, from, *message),
             Message::Settled(message) => {
                 if let Some(message) = self.consensus.unless_in_doubt(cx, from, *message) {
@@ -297,24 +303,35 @@ impl Features {
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
             Message::Content(message) => compare::on_request(cx, from, &message),
-            Message::Survey(it) => serve::survey::on_request(cx, &self.anti_entropy, from, &it),
+            Message::Survey(survey) => {
+                serve::survey::on_request(cx, &self.anti_entropy, from, &survey);
+            }
             Message::Tracking(message) => {
                 self.redis.tracking.get_or_insert_default().on_message(cx, from, *message);
             }
             Message::Relay(relay) => self.on_relay(cx, from, *relay),
             // The fence unwraps a message once, and no shard wraps one twice.
             Message::Fenced { .. } => {}
-            Message::Ring(it) => self.ring.on_message(cx, &mut self.anti_entropy, from, it),
-            Message::Changes(message) => self.observers.with(cx, |cx, it| {
-                changes::on_message(cx, (&mut it.journal, &mut self.anti_entropy), from, *message);
+            Message::Ring(message) => {
+                self.ring.on_message(cx, &mut self.anti_entropy, from, message);
+            }
+            Message::Changes(message) => self.observers.with(cx, |cx, observers| {
+                changes::on_message(
+                    cx,
+                    &mut observers.journal,
+                    &mut self.anti_entropy,
+                    from,
+                    *message,
+                );
             }),
             Message::Used { tokens, .. } => uses::on_used(cx, tokens),
             Message::AskDigests { call, partition, cursor } => {
                 self.pages.begin(cx, from, listing(call, partition, cursor), true);
             }
             Message::Search(message) => {
-                self.observers
-                    .with(cx, |cx, it| search::on_message(cx, &mut it.feed, from, *message));
+                self.observers.with(cx, |cx, observers| {
+                    search::on_message(cx, &mut observers.feed, from, *message);
+                });
             }
             Message::CompareKeys { partition } => {
                 self.anti_entropy.on_compare_keys(cx, &self.ring, from, partition);
@@ -365,7 +382,9 @@ impl Features {
         match reader {
             Reader::RangeReads => self.pages.on_fetched(cx, token),
             Reader::Notifications => {
-                observers.with(cx, |cx, it| notifications::on_fetched(cx, &mut it.notifier, token));
+                observers.with(cx, |cx, observers| {
+                    notifications::on_fetched(cx, &mut observers.notifier, token);
+                });
             }
             Reader::Expiry => expiry::on_fetched(cx, token),
             Reader::ChunkSweeper => self.sweeper.run(cx),
@@ -374,7 +393,9 @@ impl Features {
             Reader::HintHandoff => self.hints.resume_handoffs(cx, token),
             Reader::RingPurge => self.ring.on_fetched(cx, token),
             Reader::SearchTexts => {
-                observers.with(cx, |cx, it| search::texts::on_fetched(cx, &mut it.feed, token));
+                observers.with(cx, |cx, observers| {
+                    search::texts::on_fetched(cx, &mut observers.feed, token);
+                });
             }
             Reader::Locks => holds::recovery::on_fetched(cx, token),
             Reader::Consensus => self.consensus.on_fetched(),
@@ -495,8 +516,9 @@ impl Features {
         for (from, message) in self.ring.release_fenced(cx) {
             self.on_peer(cx, from, message);
         }
-        self.observers.with(cx, |cx, it| feed::update(cx, &mut it.feed));
-        self.observers.with(cx, |cx, it| notifications::on_view(cx, &mut it.notifier));
+        self.observers.with(cx, |cx, observers| feed::update(cx, &mut observers.feed));
+        self.observers
+            .with(cx, |cx, observers| notifications::on_view(cx, &mut observers.notifier));
         self.resume_clients(cx);
     }
 

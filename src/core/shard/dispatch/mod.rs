@@ -155,7 +155,7 @@ impl Shard {
         let written = keys.iter().filter(|(_, is_read)| !is_read).map(partition);
         written
             .filter_map(|id| self.shared.partitions.owned(id))
-            .for_each(|it| it.clock().prefetch());
+            .for_each(|owned| owned.clock().prefetch());
     }
 
     /// Handles one input and appends the resulting output to `out`.
@@ -316,7 +316,7 @@ impl Shard {
             + self.features.consensus.page_cache.memory_bytes()
             + self.shared.partitions.chunked.counts.memory_bytes()
             + self.features.redis.script_bytes()
-            + self.features.redis.tracking.as_ref().map_or(0, |it| it.memory_bytes())
+            + self.features.redis.tracking.as_ref().map_or(0, |tracking| tracking.memory_bytes())
             + self.features.observers.notifier.memory_bytes()
             + self.features.observers.journal.memory_bytes()
             + self.features.hints.memory_bytes();
@@ -534,7 +534,10 @@ impl Shard {
 
     /// Whether a quorum read of a key would wait for the log, for the simulator's oracles.
     pub fn is_in_doubt(&self, id: PartitionId, token: Token) -> bool {
-        self.shared.partitions.owned(id).is_some_and(|it| it.doubt.concerns(it, Some(token)))
+        self.shared
+            .partitions
+            .owned(id)
+            .is_some_and(|owned| owned.doubt.concerns(owned, Some(token)))
     }
 
     /// How far the other replicas are behind this shard.

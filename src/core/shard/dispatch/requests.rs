@@ -73,22 +73,19 @@ impl Features {
         let done = match self.consensus.plan(cx, &request) {
             Path::Plain => self.begin_plain(cx, ticket, request),
             path @ (Path::Log | Path::LogOrPlain | Path::PlainAfterLog) => {
-                routing::begin(cx, ticket, request, (path, begin_after_log))
+                routing::begin(cx, ticket, request, path, begin_after_log)
             }
-            Path::Redis if let Some(asked) = cut::asked(&request) => cut::begin(
-                cx,
-                (&mut self.consensus, &mut self.redis),
-                Origin::Client(ticket),
-                asked,
-            ),
+            Path::Redis if let Some(asked) = cut::asked(&request) => {
+                cut::begin(cx, &mut self.consensus, &mut self.redis, Origin::Client(ticket), asked)
+            }
             Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
             Path::Spanning => {
                 SpanningOp::begin(cx, Origin::Client(ticket), *request, Vec::new(), None);
                 Ok(())
             }
-            Path::ChangeFeed => self.observers.with(cx, |cx, it| {
+            Path::ChangeFeed => self.observers.with(cx, |cx, observers| {
                 let changes = Changes::of(&request.op).expect("the plan matched it").clone();
-                ChangesOp::begin(cx, &mut it.journal, ticket, changes, request.left_ms)
+                ChangesOp::begin(cx, &mut observers.journal, ticket, changes, request.left_ms)
             }),
             Path::ConvergentWrite => {
                 // A client may repeat the write under the id that an unknown outcome gives it.
@@ -165,12 +162,12 @@ impl Features {
         let origin = Origin::Peer { node: from, call };
         let (redis, left_ms) = (&mut self.redis, request.left_ms);
         let begun = if let Some(asked) = cut::asked(request) {
-            cut::begin(cx, (&mut self.consensus, redis), origin, asked)
+            cut::begin(cx, &mut self.consensus, redis, origin, asked)
         } else if let [Notice::Census { bucket, epoch }] = broadcast.notices[..] {
             let shard = (&mut self.consensus, &self.evictor, redis.shards);
-            let mut sums = census::answer(cx, shard, (bucket, epoch));
-            conversion::amend_census(cx, (&self.batch_logs, &self.hints), bucket, &mut sums);
-            BroadcastOp::begin_with_sums(cx, (redis, origin), broadcast, left_ms, sums)
+            let mut sums = census::answer(cx, shard, bucket, epoch);
+            conversion::amend_census(cx, &self.batch_logs, &self.hints, bucket, &mut sums);
+            BroadcastOp::begin_with_sums(cx, redis, origin, broadcast, left_ms, sums)
         } else {
             BroadcastOp::begin(cx, redis, origin, broadcast, left_ms)
         };
@@ -227,8 +224,10 @@ fn check_database(view: &ShardView, request: &Request) -> Result<(), Fault> {
         return Ok(());
     };
     let is_implicit = |bucket: BucketId| !bucket.is_internal() && !layout.buckets.has(bucket);
-    if request.op.bucket().is_some_and(|it| it == functions_bucket() && is_implicit(it)) {
-        let is_keyless = matches!(&request.op, Op::Conditional(it) if it.keys().next().is_none());
+    if request.op.bucket().is_some_and(|bucket| bucket == functions_bucket() && is_implicit(bucket))
+    {
+        let is_keyless =
+            matches!(&request.op, Op::Conditional(command) if command.keys().next().is_none());
         return if is_keyless { Ok(()) } else { Err(Fault::NoBucket) };
     }
     if request.op.is_write() && request.op.bucket().is_some_and(is_implicit) {

@@ -61,9 +61,11 @@ impl Features {
         } else if owner == TypeId::of::<Redis>() {
             operation.resume(cx, id, &mut self.redis, event);
         } else if owner == TypeId::of::<Journal>() {
-            self.observers.with(cx, |cx, it| operation.resume(cx, id, &mut it.journal, event));
+            self.observers
+                .with(cx, |cx, observers| operation.resume(cx, id, &mut observers.journal, event));
         } else if owner == TypeId::of::<IndexFeed>() {
-            self.observers.with(cx, |cx, it| operation.resume(cx, id, &mut it.feed, event));
+            self.observers
+                .with(cx, |cx, observers| operation.resume(cx, id, &mut observers.feed, event));
         } else if owner == TypeId::of::<ContentCheck>() {
             operation.resume(cx, id, &mut self.content_check, event);
         } else {

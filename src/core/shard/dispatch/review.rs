@@ -30,19 +30,25 @@ impl Shard {
         let mut unused = Output::default();
         let cx = self.shared.context(now, table, &mut unused);
         let of_node = [Condition::DiskFull, Condition::MemoryFull, Condition::SuspectClock];
-        let mut of_data = cx.partitions.iter().filter_map(|it| it.obstacle(Duty::LeadWrite));
-        let outdated = of_data.find(|&it| it == Condition::Outdated);
+        let mut of_data = cx.partitions.iter().filter_map(|owned| owned.obstacle(Duty::LeadWrite));
+        let outdated = of_data.find(|&condition| condition == Condition::Outdated);
         let layout = cx.view.layout();
-        let first = layout
-            .map(|it| it.placed(BucketId::default()).confine(Token(0)).partition(it.partitions));
-        let only =
-            first.filter(|_| layout.is_some_and(|it| it.is_single_partition(BucketId::default())));
+        let first = layout.map(|layout| {
+            layout.placed(BucketId::default()).confine(Token(0)).partition(layout.partitions)
+        });
+        let only = first.filter(|_| {
+            layout.is_some_and(|layout| layout.is_single_partition(BucketId::default()))
+        });
         ShardStatus {
             has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty()),
             has_database_0: first.is_some_and(|id| cx.partitions.belongs_here(id)),
             database_0_leader: only
                 .and_then(|id| self.features.consensus.leader_of(id, cx.view.me())),
-            conditions: of_node.into_iter().filter(|&it| cx.is(it)).chain(outdated).collect(),
+            conditions: of_node
+                .into_iter()
+                .filter(|&condition| cx.is(condition))
+                .chain(outdated)
+                .collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
             disk_wait: cx.stalled_since().map(|since| (cx.loopback.durable(), since)),
         }

@@ -34,7 +34,7 @@ impl Shard {
         let mut cx = self.shared.context(now, table, out);
         tracking.run(&mut cx);
         self.features.run_loopback(&mut cx);
-        self.features.redis.tracking.take_if(|it| it.is_idle());
+        self.features.redis.tracking.take_if(|tracking| tracking.is_idle());
     }
 
     /// When [`Shard::run_tracking`] is due, which needs no `Tick`.

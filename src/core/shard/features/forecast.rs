@@ -75,7 +75,10 @@ impl<'a> Forecast<'a> {
         let [read, _] = self.samples(bucket);
         let checked =
             check_request(self.layout, &read).and_then(|()| self.view.check_placement(&read.op));
-        checked.is_err() && !planted(ExtraBug::HealthIgnoresPause)
+        if planted(ExtraBug::HealthIgnoresPause) {
+            return false;
+        }
+        checked.is_err()
     }
 
     /// For reads and writes of a majority: that of this site, if requests are `local` by default.
@@ -102,7 +105,12 @@ impl<'a> Forecast<'a> {
             request
         });
         let used = self.view.partitions_of(bucket);
-        let terms = (used, requests.each_ref().map(|it| (it.level, it.r, it.w, self.path(it))));
+        let terms = (
+            used,
+            requests
+                .each_ref()
+                .map(|request| (request.level, request.r, request.w, self.path(request))),
+        );
         if let Some((_, shortage)) = self.known.iter().find(|(other, _)| *other == terms) {
             return *shortage;
         }
@@ -182,7 +190,8 @@ impl<'a> Forecast<'a> {
             let forbidding = duties.iter().flat_map(|duty| duty.rule().forbidden_by);
             let mut obstacles = forbidding.chain(&[Condition::Stalled]);
             view.reaches(node)
-                && !obstacles.any(|it| causes.contains(it) && (self.has)(node, id, *it))
+                && !obstacles
+                    .any(|condition| causes.contains(condition) && (self.has)(node, id, *condition))
         };
         quorum.is_met(|node| may(node, of_members))
             && quorum.members().any(|node| may(node, of_leader))

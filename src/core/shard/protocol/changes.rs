@@ -19,7 +19,7 @@ pub(crate) enum Envelope {
     /// One shard's part of the poll of this node.
     Part(NodeId, Poll),
     /// A shard's answer for its partitions of a poll.
-    Answer { call: CallId, outcomes: Vec<(PartitionId, Result<Progress, Refusal>)> },
+    Answer { call: CallId, outcomes: Vec<(PartitionId, Result<FeedProgress, Refusal>)> },
     /// A key that a waiting request follows has changed.
     Wake { call: CallId },
     /// A consumer is following the feed, so the node should keep its journals; `None` reaches all
@@ -63,7 +63,7 @@ pub(crate) enum Refusal {
 
 /// The changes of one partition, and the position after them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct FeedProgress {
     pub(crate) items: Vec<(Key, Option<Read>)>,
     pub(crate) position: Position,
     pub(crate) has_more: bool,

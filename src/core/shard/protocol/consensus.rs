@@ -103,7 +103,7 @@ pub(crate) enum Body {
     /// Paxos phase 2a; also the commit notice, the heartbeat and the majority read.
     Append(Append),
     /// The answer to an `Append`.
-    Progress(Progress),
+    Progress(FollowerProgress),
     /// The answer to a `Prepare` or an `Append` whose ballot is too low.
     Outbid { by: Ballot },
     /// A new leader asks for the decided writes that it lacks.
@@ -113,7 +113,7 @@ pub(crate) enum Body {
     HandOff { ballot: Ballot, successor: NodeId },
     /// A `Progress` of a replica whose disk has only this many bytes of headroom. Sent from feature
     /// level 3 on.
-    ProgressWithHeadroom(Progress, usize),
+    ProgressWithHeadroom(FollowerProgress, usize),
     /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
     AskRingEpoch,
     /// The answer to an `AskRingEpoch`.
@@ -281,7 +281,7 @@ pub(crate) enum Phase {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct FollowerProgress {
     pub(crate) ballot: Ballot,
     pub(crate) serial: u64,
     pub(crate) status: VoterStatus,
@@ -432,14 +432,15 @@ impl Task {
     }
 
     pub(crate) fn has_script(&self) -> bool {
-        matches!(self.command(), Some(Command::Transaction(it)) if it.has_script)
+        matches!(self.command(), Some(Command::Transaction(transaction)) if transaction.has_script)
     }
 
     /// Whether the task is a step of a copy or of the collector, which may read many pages from
     /// disk.
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(self, Self::Sweep(_) | Self::Run(Command::GetPart(_)))
-            || matches!(self, Self::Run(Command::Transaction(it)) if it.relocation().is_some())
+            || matches!(self, Self::Run(Command::Transaction(transaction))
+                if transaction.relocation().is_some())
     }
 
     pub(crate) fn command(&self) -> Option<&Command> {

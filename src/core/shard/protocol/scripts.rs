@@ -21,10 +21,11 @@ const EMPTY_DIGEST: &[u8] = b"da39a3ee5e6b4b0d3255bfef95601890afd80709";
 impl Task {
     /// The digest and the source of each EVALSHA or FCALL whose script the coordinator has.
     pub(crate) fn scripts(&mut self) -> impl Iterator<Item = (Cow<'_, [u8]>, &mut Bytes)> {
-        let statements: &mut [Statement] = if let Self::Run(Command::Transaction(it)) = self
-            && it.has_script
+        let statements: &mut [Statement] = if let Self::Run(Command::Transaction(transaction)) =
+            self
+            && transaction.has_script
         {
-            &mut it.statements
+            &mut transaction.statements
         } else {
             &mut []
         };
@@ -49,7 +50,9 @@ impl Task {
     }
 
     pub(crate) fn lacks_source(&mut self) -> bool {
+        if planted(ExtraBug::ScriptMissIgnored) {
+            return false;
+        }
         self.scripts().any(|(digest, source)| Self::is_omitted(&digest, source))
-            && !planted(ExtraBug::ScriptMissIgnored)
     }
 }

@@ -130,7 +130,7 @@ impl Step {
 impl Part {
     /// Bytes of the part's values and pages.
     pub(crate) fn bytes(&self) -> usize {
-        let bytes = |it: &KeyUse| match &it.change {
+        let bytes = |used: &KeyUse| match &used.change {
             Some(Change::Store { value, .. }) => value.payload.len(),
             Some(Change::Delete) | None => 0,
         };

@@ -231,7 +231,8 @@ impl RequestTable {
             (Token(token), id_of(packed_id), fingerprint)
         };
         let mut requests: Vec<_> = self.known.keys().map(request).collect();
-        let mut refusals: Vec<Key> = self.refused.values().map(|it| it.0.clone()).collect();
+        let mut refusals: Vec<Key> =
+            self.refused.values().map(|refusal| refusal.0.clone()).collect();
         requests.sort_unstable();
         refusals.order_by_key(|key| key.token);
         (requests, refusals)
@@ -415,7 +416,8 @@ impl FencedRequest {
 
     /// The refusal that another replica stores under this key.
     pub(crate) fn of_key(key: Key) -> Option<Self> {
-        Some(Self(key)).filter(|it| it.0.bucket == REFUSED_BUCKET && it.packed_id().is_some())
+        Some(Self(key))
+            .filter(|refusal| refusal.0.bucket == REFUSED_BUCKET && refusal.packed_id().is_some())
     }
 
     /// The record that stores the refusal.

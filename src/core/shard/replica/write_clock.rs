@@ -53,7 +53,8 @@ impl WriteClock {
     /// The time from which the log backdates its writes. It is `own`, unless a member is too far
     /// behind to follow it: that member's plain writes must still win over log writes.
     pub(crate) fn common_time(&self, own: Hlc, now: Mono) -> Hlc {
-        let slowest_ms = self.slowest_ms.map(|it| (now.0 / 1_000).saturating_add_signed(it));
+        let slowest_ms =
+            self.slowest_ms.map(|offset_ms| (now.0 / 1_000).saturating_add_signed(offset_ms));
         let is_left_behind = |ms: &u64| ms.saturating_add(CLOCK_SKEW_MS_MAX) < own.unix_ms();
         slowest_ms.filter(is_left_behind).map_or(own, Hlc::from_unix_ms)
     }
@@ -93,7 +94,7 @@ impl WriteClock {
         }
         let mut unreachable = view.members.values().filter(|member| !member.reachable);
         self.is_cut_off =
-            unreachable.any(|it| matches!(it.health, Health::Alive | Health::Suspect));
+            unreachable.any(|member| matches!(member.health, Health::Alive | Health::Suspect));
     }
 
     /// Whether an acknowledged write may have a later timestamp than [`WriteClock::read`] gives.

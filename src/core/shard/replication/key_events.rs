@@ -53,7 +53,10 @@ pub(crate) fn of_batch_item(item: &ReplicaItem) -> Vec<KeyEvent> {
 /// The events of a write in a convergent bucket.
 pub(crate) fn of_convergent(write: &ConvergentWrite, draft: &Draft) -> Vec<KeyEvent> {
     let steps = write.edit.steps().iter().zip(&draft.outcomes);
-    steps.filter_map(|(edit, it)| Some(of_edit(&write.key, edit, (*it)?))).flatten().collect()
+    steps
+        .filter_map(|(edit, outcome)| Some(of_edit(&write.key, edit, (*outcome)?)))
+        .flatten()
+        .collect()
 }
 
 fn of_edit(key: &Key, edit: &Edit, Outcome { result, is_gone }: Outcome) -> Vec<KeyEvent> {

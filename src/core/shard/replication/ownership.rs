@@ -86,7 +86,7 @@ impl Ownership {
             let is_alone = cx.view.replicas(id) == [view.me];
             let is_gained = layout.stage() == Some(Stage::Joint) && !cx.view.serves(id);
             let is_outdated =
-                |it: &Partition| !holds || is_gained && it.since != layout.ring_epoch();
+                |owned: &Partition| !holds || is_gained && owned.since != layout.ring_epoch();
             if cx.partitions.owned(id).is_some_and(is_outdated) {
                 self.release(cx, locks, anti_entropy, id);
             }
@@ -137,7 +137,10 @@ impl Ownership {
         let is_healing = self.loss.is_some_and(|loss| !loss.is_rebuilt);
         let is_rebuilt = self.rebuilding && self.rebuilds.is_done(id, layout.partitions);
         sometimes!("a restart skipped a rebuild that was done", is_rebuilt);
-        (!self.rebuilding || is_rebuilt) && !is_healing || planted(Bug::RebuildingAnswers)
+        if planted(Bug::RebuildingAnswers) {
+            return true;
+        }
+        (!self.rebuilding || is_rebuilt) && !is_healing
     }
 
     /// Spares the next start a rebuild of a partition that was just copied from `sources`. That
@@ -152,7 +155,7 @@ impl Ownership {
         let is_covered = cx
             .partitions
             .able_to(Duty::BeSource, id)
-            .is_some_and(|it| it.clock().includes(&self.stored_clock(id)));
+            .is_some_and(|owned| owned.clock().includes(&self.stored_clock(id)));
         let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
         if self.rebuilding && (is_covered || cx.view.holders(id).iter().all(is_heard)) {
             self.rebuilds.finish(cx, id);
@@ -168,13 +171,14 @@ impl Ownership {
         id: PartitionId,
         is_complete: bool,
     ) {
-        let (state, clock) = if is_complete {
+        let (state, mut clock) = if is_complete {
             (State::Ready, self.recovered.remove(&id).unwrap_or_default())
         } else {
             (State::Rebuilding, PartitionClock::new())
         };
-        let has_lost_context = planted(Bug::SealedActorDropped);
-        let clock = if has_lost_context { clock.without_sealed() } else { clock };
+        if planted(Bug::SealedActorDropped) {
+            clock = clock.without_sealed();
+        }
         let mut dot_log = new_dot_log(anti_entropy, view, layout, id);
         if !clock.is_empty() {
             dot_log.mark_incomplete();

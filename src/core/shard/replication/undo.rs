@@ -63,7 +63,7 @@ pub(crate) fn open(cx: &mut Context<'_>, partition: PartitionId) {
 
 /// Saves the version that `record` replaces, when `record` arrives out of log order. `position` is
 /// how far the log was applied before the record.
-pub(crate) fn keep(cx: &mut Context<'_>, (stored, position): (&Object, Dot), record: &Record) {
+pub(crate) fn keep(cx: &mut Context<'_>, stored: &Object, position: Dot, record: &Record) {
     let (partition, name) = (record.partition, (record.key.token, record.key.mark));
     let Some((former, generation)) = replaced(stored, record) else { return };
     let is_rebuilding = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
@@ -88,7 +88,8 @@ pub(crate) fn keep(cx: &mut Context<'_>, (stored, position): (&Object, Dot), rec
     if !log.is_unread() {
         log.state = State::Torn(span);
     }
-    if !log.kept.insert(name) && former.and_then(Head::of).map(|it| it.generation) == generation {
+    if !log.kept.insert(name) && former.and_then(Head::of).map(|head| head.generation) == generation
+    {
         return;
     }
     log.length += 1;
@@ -112,7 +113,8 @@ fn replaced<'a>(
             && PageId::decode(&record.key.bytes) != Some(PageId::ROLLBACK);
         return is_changed.then_some((stored.entries.last(), None));
     }
-    let mut new = record.object.entries.iter().filter(|it| stored.dots().all(|dot| dot != it.dot));
+    let mut new =
+        record.object.entries.iter().filter(|entry| stored.dots().all(|dot| dot != entry.dot));
     let generation = new.find_map(Head::of).map(|head| head.generation);
     let is_dropped = has_head(stored)
         && !has_head(&record.object)
@@ -137,7 +139,8 @@ pub(crate) fn shorten(cx: &mut Context<'_>, partition: PartitionId) {
     log.length = deleted.start;
     let top = deleted.start.checked_sub(1).map(|number| (number, Some(Bytes::new())));
     let changes = deleted.map(|number| (number, None)).chain(top);
-    let records = changes.map(|(number, it)| undo_record(cx, partition, number, it)).collect();
+    let records =
+        changes.map(|(number, change)| undo_record(cx, partition, number, change)).collect();
     cx.partitions.store(cx.table, records, None);
 }
 
@@ -157,7 +160,8 @@ pub(crate) fn undo_record(
     payload: Option<Bytes>,
 ) -> Box<Record> {
     // The entry needs a dot, but it is no event: no clock gains it.
-    let entry = payload.map(|it| Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), it));
+    let entry =
+        payload.map(|payload| Entry::register(Dot { actor: Actor(0), seq: 1 }, Hlc(0), payload));
     let object = Object { entries: entry.into_iter().collect(), ..Object::default() };
     Box::new(Record::without_event(undo_key(cx, partition, number), partition, object))
 }

@@ -11,7 +11,9 @@ pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fa
     if all.is_empty() {
         return Ok(());
     }
-    let Some(conversion) = request.op.bucket().and_then(|it| all.get(&it)) else { return Ok(()) };
+    let Some(conversion) = request.op.bucket().and_then(|bucket| all.get(&bucket)) else {
+        return Ok(());
+    };
     if conversion.stage != Stage::Done {
         return Err(paused());
     }
@@ -35,8 +37,9 @@ pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fa
 pub(crate) fn check_command(layout: &Layout, command: &Command) -> Option<Result<(), Fault>> {
     if let Command::Transaction(transaction) = command {
         let (epoch, _) = transaction.relocation()?;
-        let is_current =
-            layout.conversion(transaction.bucket.id()).is_some_and(|it| it.epoch == epoch);
+        let is_current = layout
+            .conversion(transaction.bucket.id())
+            .is_some_and(|conversion| conversion.epoch == epoch);
         return Some(if is_current { Ok(()) } else { Err(paused()) });
     }
     let Command::GetPart(part) = command else { return None };

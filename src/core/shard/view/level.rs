@@ -92,7 +92,7 @@ impl Demand {
     #[inline]
     pub(super) fn size(self, replicas: usize) -> usize {
         let by_level = self.level.level().required(replicas);
-        self.number.map_or(by_level, |it| usize::from(it).min(replicas))
+        self.number.map_or(by_level, |number| usize::from(number).min(replicas))
     }
 }
 

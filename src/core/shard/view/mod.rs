@@ -98,7 +98,7 @@ impl ShardView {
     /// The replica set of a partition, borrowed. Empty without a layout, or if the partition is not
     /// in the ring.
     pub(crate) fn replicas(&self, id: PartitionId) -> &[NodeId] {
-        self.layout().and_then(|it| it.table.get(usize::from(id.0))).map_or(&[], |set| set)
+        self.layout().and_then(|layout| layout.table.get(usize::from(id.0))).map_or(&[], |set| set)
     }
 
     /// The other replica set of a partition whose owners are changing.
@@ -261,10 +261,14 @@ impl ShardView {
 
     /// A request as a [`Message::Settled`], if that `is_needed` and every node understands it.
     pub(crate) fn settled_if(&self, is_needed: bool, request: Message) -> Message {
-        let is_known = || {
-            self.supports(Capability::SettledRequests) || planted(ExtraBug::NewMessageBeforeUpgrade)
-        };
-        if is_needed && is_known() { Message::Settled(Box::new(request)) } else { request }
+        if planted(ExtraBug::NewMessageBeforeUpgrade) && is_needed {
+            return Message::Settled(Box::new(request));
+        }
+        if is_needed && self.supports(Capability::SettledRequests) {
+            Message::Settled(Box::new(request))
+        } else {
+            request
+        }
     }
 
     #[inline]

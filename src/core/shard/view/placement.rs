@@ -16,7 +16,7 @@ impl ShardView {
         if let Op::Conditional(command) = op {
             // Each write of such a MULTI is checked by its leader. Reading members needs no log.
             let is_exempt = is_block(op) || reads_members(command);
-            if is_exempt && op.bucket().is_some_and(|it| layout.is_convergent(it)) {
+            if is_exempt && op.bucket().is_some_and(|bucket| layout.is_convergent(bucket)) {
                 return Ok(());
             }
             return self.check_command_placement(command);
@@ -26,7 +26,9 @@ impl ShardView {
         let is_foreign = matches!(op, Op::Expire { .. })
             || !self.supports(Capability::ConvergentExpiry) && has_ttl(op);
         let fits = |key: &Key| !layout.is_convergent(key.bucket) || !is_foreign;
-        keys.try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
+        keys.try_for_each(|key| {
+            check(layout, key.bucket, |placed| placed.has_placed(key) && fits(key))
+        })
     }
 
     pub(crate) fn check_command_placement(&self, command: &Command) -> Result<(), Fault> {
@@ -35,20 +37,22 @@ impl ShardView {
             return verdict;
         }
         if let Command::Transaction(transaction) = command {
-            check(layout, transaction.bucket.id(), |it| it == transaction.bucket)?;
+            check(layout, transaction.bucket.id(), |placed| placed == transaction.bucket)?;
         }
         let merges = matches!(command, Command::Convergent(_));
         let fits = |key: &Key| layout.is_convergent(key.bucket) == merges;
-        command
-            .keys()
-            .try_for_each(|key| check(layout, key.bucket, |it| it.has_placed(key) && fits(key)))
+        command.keys().try_for_each(|key| {
+            check(layout, key.bucket, |placed| placed.has_placed(key) && fits(key))
+        })
     }
 
     /// Checks the placement of the keys of a transaction across partitions.
     pub(crate) fn check_step_placement(&self, keys: &[Key]) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
         keys.iter().try_for_each(|key| {
-            check(layout, key.bucket, |it| it.has_placed(key) && !layout.is_convergent(key.bucket))
+            check(layout, key.bucket, |placed| {
+                placed.has_placed(key) && !layout.is_convergent(key.bucket)
+            })
         })
     }
 
@@ -63,8 +67,8 @@ impl ShardView {
     /// Whether only the log has ever written these keys, so that its leader's copies are current.
     pub(crate) fn are_single_partition<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
         let is_single = |key: &Key| {
-            self.layout().is_some_and(|it| {
-                it.is_single_partition(key.bucket) && it.conversion(key.bucket).is_none()
+            self.layout().is_some_and(|layout| {
+                layout.is_single_partition(key.bucket) && layout.conversion(key.bucket).is_none()
             })
         };
         keys.next().is_some_and(is_single) && keys.all(is_single)
@@ -109,7 +113,8 @@ fn check(
 /// Whether an operation is a MULTI with keys.
 pub(crate) fn is_block(op: &Op) -> bool {
     let Op::Conditional(command) = op else { return false };
-    matches!(&**command, Command::Transaction(it) if it.is_block && !it.keys.is_empty())
+    let Command::Transaction(transaction) = &**command else { return false };
+    transaction.is_block && !transaction.keys.is_empty()
 }
 
 /// Whether an operation sets or changes an expiry.

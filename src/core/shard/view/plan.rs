@@ -86,7 +86,7 @@ pub(crate) struct Facts<'a> {
 
 /// The path of a request whose level and bucket policy are resolved.
 pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Path {
-    let is_linearizable = request.op.bucket().is_some_and(|it| view.is_linearizable(it));
+    let is_linearizable = request.op.bucket().is_some_and(|bucket| view.is_linearizable(bucket));
     let logs_writes = view.has_primary() || is_linearizable;
     let logs_reads = view.has_primary() && request.level != Consistency::One;
     let plain_unless = |condition, path| if condition { path } else { Path::Plain };
@@ -97,7 +97,7 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
             plan_write(request, key, view, facts)
         }
         Op::Batch { items, .. } if logs_writes || Size::of(&request.op).exceeds_batch() => {
-            if spans(view, items.iter().map(|it| &it.key)) { Path::Spanning } else { Path::Log }
+            if spans(view, items.iter().map(|item| &item.key)) { Path::Spanning } else { Path::Log }
         }
         Op::Get { .. } => plain_unless(logs_reads || is_linearizable, Path::Log),
         Op::Outcome { .. } => plain_unless(view.has_primary(), Path::Log),
@@ -115,7 +115,8 @@ pub(crate) fn plan(request: &Request, view: &ShardView, facts: Facts<'_>) -> Pat
 pub(crate) fn plan_at_leader(
     request: &Request,
     view: &ShardView,
-    (found, unix_ms): (&Object, u64),
+    found: &Object,
+    unix_ms: u64,
     may_be_in_log: impl Fn() -> bool,
 ) -> Path {
     if matches!(request.op, Op::Expire { .. })
@@ -127,9 +128,13 @@ pub(crate) fn plan_at_leader(
         && view.supports(Capability::LoggedLocalDeletes)
         && view.orders_writes(key)
         && (may_be_in_log() || found.dots().any(|dot| dot.actor.is_log()))
-        && view.place(key).is_ok_and(|it| Quorum::majority(&it.replica_set).is_reachable(view))
-        && !planted(ExtraBug::LocalDeleteBypassesLog)
+        && view
+            .place(key)
+            .is_ok_and(|place| Quorum::majority(&place.replica_set).is_reachable(view))
     {
+        if planted(ExtraBug::LocalDeleteBypassesLog) {
+            return Path::Plain;
+        }
         Path::LogOrPlain
     } else {
         Path::Plain
@@ -138,7 +143,7 @@ pub(crate) fn plan_at_leader(
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "a command uses the log unless it is listed")]
 fn plan_command(command: &Command, view: &ShardView) -> Path {
-    let is_convergent = || command.bucket().is_some_and(|it| view.is_convergent(it));
+    let is_convergent = || command.bucket().is_some_and(|bucket| view.is_convergent(bucket));
     match command {
         Command::Transaction(_) | Command::Broadcast(_) => Path::Redis,
         Command::Changes(_) => Path::ChangeFeed,
@@ -157,7 +162,7 @@ fn plan_command(command: &Command, view: &ShardView) -> Path {
 /// Whether keys lie in several partitions, whose logs can commit together.
 fn spans<'a>(view: &ShardView, keys: impl Iterator<Item = &'a Key>) -> bool {
     view.layout()
-        .filter(|it| it.partitions > 1 && view.supports(Capability::SpanningTransactions))
+        .filter(|layout| layout.partitions > 1 && view.supports(Capability::SpanningTransactions))
         .is_some_and(|layout| {
             let mut partitions = keys.map(|key| key.token.partition(layout.partitions));
             partitions.next().is_some_and(|first| partitions.any(|other| other != first))
@@ -177,9 +182,10 @@ fn plan_write(request: &Request, key: &Key, view: &ShardView, facts: Facts<'_>) 
     let is_overwrite = is_put
         && expiry != Expiry::Kept
         && !matches!(expiry, Expiry::At(ms) if ms <= facts.unix_ms);
-    let changes_old_value = !is_overwrite && context.is_none_or(|it| *it == WriteContext::Known);
-    let returns_old_value =
-        request.previous && context.is_some_and(|it| !matches!(it, WriteContext::Token(_)));
+    let changes_old_value =
+        !is_overwrite && context.is_none_or(|context| *context == WriteContext::Known);
+    let returns_old_value = request.previous
+        && context.is_some_and(|context| !matches!(context, WriteContext::Token(_)));
     if !changes_old_value && !returns_old_value {
         return Path::Plain;
     }
@@ -217,11 +223,12 @@ pub(crate) fn is_ordered_change(
     has_plain_attempt: &dyn Fn(&Key) -> bool,
 ) -> bool {
     let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
+    if planted(ExtraBug::DeleteBypassesLog) || planted(Bug::DeletedUnheard) {
+        return false;
+    }
     may_be_ordered(request, key, view, has_plain_attempt)
         && Quorum::of_read(view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
         && Quorum::of_write(view, request, &place.replica_set).is_ok_and(Quorum::is_majority)
-        && !planted(ExtraBug::DeleteBypassesLog)
-        && !planted(Bug::DeletedUnheard)
 }
 
 /// Whether the log may order a change to a value. One at `local` must not wait for other sites.
@@ -231,8 +238,11 @@ fn may_be_ordered(
     view: &ShardView,
     has_plain_attempt: &dyn Fn(&Key) -> bool,
 ) -> bool {
+    if planted(ExtraBug::LocalDeleteUsesLog) {
+        return view.orders_writes(key) && !has_plain_attempt(key);
+    }
     view.orders_writes(key)
-        && (request.consistency() != Consistency::Local || planted(ExtraBug::LocalDeleteUsesLog))
+        && request.consistency() != Consistency::Local
         && !has_plain_attempt(key)
 }
 

@@ -184,12 +184,11 @@ impl<'a> Quorum<'a> {
 
     fn missing_by_sets(self, has: &dyn Fn(NodeId) -> bool) -> usize {
         let lacks =
-            |set: Self| set.size.saturating_sub(set.members().filter(|&it| has(it)).count());
+            |set: Self| set.size.saturating_sub(set.members().filter(|&node| has(node)).count());
         let missing = |set: Self| match set.scope {
-            Scope::EachSite(_) if !planted(ExtraBug::EachIgnoresSites) => {
-                lacks(set).max(set.groups().map(lacks).sum())
-            }
-            Scope::All | Scope::Site(..) | Scope::EachSite(_) => lacks(set),
+            Scope::EachSite(_) if planted(ExtraBug::EachIgnoresSites) => lacks(set),
+            Scope::EachSite(_) => lacks(set).max(set.groups().map(lacks).sum()),
+            Scope::All | Scope::Site(..) => lacks(set),
         };
         self.sets().map(missing).max().unwrap_or(0)
     }

@@ -74,9 +74,11 @@ impl ShardView {
         let Some(layout) = self.layout().filter(|_| self.has_sites()) else { return false };
         // A site has replicas of every partition or of none.
         let target = layout.joint_replica_set(PartitionId(0));
+        if planted(ExtraBug::LeavingSiteWritesAlone) {
+            return false;
+        }
         layout.stage() == Some(Stage::Joint)
             && target.is_some_and(|target| !target.iter().any(|&node| self.is_near(node)))
-            && !planted(ExtraBug::LeavingSiteWritesAlone)
     }
 
     /// The refusal of a request at `local` through a site that stores nothing.

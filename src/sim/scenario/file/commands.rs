@@ -76,7 +76,8 @@ impl Reader {
         }
         let origin = Arc::new(Origin { sender, via, setup, expected, line, recorded_ms: None });
         let added = times.zip(0..).try_for_each(|(at_us, count)| {
-            let fill = |words: &Words| words.iter().map(|word| filled(word, count)).collect();
+            let fill =
+                |words: &Words| words.iter().map(|word| expand_placeholders(word, count)).collect();
             let commands = template.iter().map(fill).collect::<Result<_, _>>()?;
             self.workload.push(Request::new(at_us, commands, &origin))
         });
@@ -241,7 +242,7 @@ fn check(words: &Words) -> Result<(), String> {
 }
 
 /// Replaces `${n}` by the count, and `${n%100}` by its remainder.
-fn filled(word: &Bytes, count: u64) -> Result<Bytes, String> {
+fn expand_placeholders(word: &Bytes, count: u64) -> Result<Bytes, String> {
     let (mut done, mut rest) = (Vec::new(), &word[..]);
     while let Some(start) = rest.windows(4).position(|it| it == b"${n}" || it == b"${n%") {
         let inner = rest[start + 3..].split(|&byte| byte == b'}').next().unwrap_or_default();

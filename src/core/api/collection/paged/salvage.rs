@@ -19,7 +19,7 @@ const NUMBERS_MAX: u64 = 4_096;
 
 /// How far a salvage has come.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct SalvageCursor {
     /// The next page number, and the last one that was found.
     number: u64,
     found: u64,
@@ -43,15 +43,15 @@ impl Paged {
         &self,
         source: &mut PageSource<'_>,
         tree: Tree,
-        (from, bytes): (Progress, usize),
-    ) -> Result<(Vec<Pair>, Option<Progress>), Miss> {
+        (from, bytes): (SalvageCursor, usize),
+    ) -> Result<(Vec<Pair>, Option<SalvageCursor>), Miss> {
         let anchor = self.head.generation.anchor();
         let mut step = Step { source, anchor, pairs: Vec::new(), leaves: 0, bytes_left: bytes };
         let Anchor { next_page: end, roots } =
             step.read(anchor.number)?.and_then(|it| it.anchor().cloned()).unwrap_or_default();
         let root = roots.into_iter().find(|it| it.0 == tree).map(|it| it.1).unwrap_or_default();
         let next = if matches!(self.kind, Kind::List | Kind::Stream) {
-            step.walk(&root, &from.path)?.map(|path| Progress { path, ..from })
+            step.walk(&root, &from.path)?.map(|path| SalvageCursor { path, ..from })
         } else {
             if from.number == 0 {
                 step.take(&root);
@@ -66,7 +66,11 @@ impl Paged {
 
 impl Step<'_, '_> {
     /// Takes leaves in the order of their numbers. The anchor says that those end before `end`.
-    fn enumerate(&mut self, mut from: Progress, end: u64) -> Result<Option<Progress>, Miss> {
+    fn enumerate(
+        &mut self,
+        mut from: SalvageCursor,
+        end: u64,
+    ) -> Result<Option<SalvageCursor>, Miss> {
         from.number = from.number.max(FIRST_PAGE);
         for _ in 0..NUMBERS_MAX {
             if from.number >= end.max(from.found).saturating_add(NUMBERS_MAX) {
@@ -154,7 +158,7 @@ mod tests {
 
     fn salvaged(pages: &Pages, kind: Kind, head: Bytes) -> Vec<Bytes> {
         let paged = Paged::open(kind, head, 96);
-        let (mut values, mut next) = (Vec::new(), Some(Progress::default()));
+        let (mut values, mut next) = (Vec::new(), Some(SalvageCursor::default()));
         while let Some(from) = next {
             let pairs;
             (pairs, next) = paged.salvage(&mut pages.source(), Tree(0), (from, 200)).unwrap();

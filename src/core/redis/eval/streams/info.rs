@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::entries::TRIM_STEP;
-use super::progress::Progress;
+use super::progress::StreamProgress;
 use super::stream::{Order, Stream, open};
 use super::{XINFO, bad_option, ids, no_group, number};
 use crate::api::Fault;
@@ -103,7 +103,7 @@ fn whole(stream: &mut Stream<'_, '_>, full_count: Option<usize>) -> Outcome {
 
 fn full_group(
     stream: &mut Stream<'_, '_>,
-    progress: &Progress,
+    progress: &StreamProgress,
     group: &Group,
     count: usize,
 ) -> Result<Value, Fault> {
@@ -141,7 +141,7 @@ fn full_pending(
     Ok(vec![("pel-count", total), ("pending", Value::Array(replies))])
 }
 
-fn position(progress: &Progress, group: &Group) -> Fields {
+fn position(progress: &StreamProgress, group: &Group) -> Fields {
     vec![
         ("last-delivered-id", ids::reply(group.last_delivered_id)),
         ("entries-read", group.entries_read.map_or(Value::Null, number)),

@@ -8,14 +8,14 @@ use crate::api::collection::stream::{Group, Id, Metadata};
 
 /// What the positions of a stream's entries are derived from.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Progress {
+pub(super) struct StreamProgress {
     pub(super) metadata: Metadata,
     /// 0-0 if the stream is empty.
     pub(super) first_id: Id,
     pub(super) length: u64,
 }
 
-impl Progress {
+impl StreamProgress {
     /// Moves a group past the next entry.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
         group.last_delivered_id = id;

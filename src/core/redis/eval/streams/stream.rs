@@ -7,7 +7,7 @@ use std::ops::{Range, RangeInclusive};
 use bytes::Bytes;
 
 use super::ids;
-use super::progress::Progress;
+use super::progress::StreamProgress;
 use crate::api::Fault;
 use crate::api::collection::stream::{
     CONSUMERS, Consumer, ENTRIES, GROUPS, Group, Id, METADATA, Metadata, PENDING,
@@ -72,9 +72,9 @@ impl Stream<'_, '_> {
         self.put(METADATA, metadata.encode())
     }
 
-    pub(super) fn progress(&mut self) -> Result<Progress, Fault> {
+    pub(super) fn progress(&mut self) -> Result<StreamProgress, Fault> {
         let first_id = self.id_at(0)?.unwrap_or_default();
-        Ok(Progress { metadata: self.metadata()?, first_id, length: self.len() as u64 })
+        Ok(StreamProgress { metadata: self.metadata()?, first_id, length: self.len() as u64 })
     }
 
     pub(super) fn id_at(&mut self, rank: usize) -> Result<Option<Id>, Fault> {

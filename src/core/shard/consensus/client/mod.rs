@@ -146,9 +146,14 @@ pub(super) fn on_timer(cx: &mut Context<'_>, client: &mut LogClient) {
 
 /// Stops waiting for leaders that cannot be reached any more.
 pub(super) fn on_view(cx: &mut Context<'_>, client: &mut LogClient) {
-    let is_cut_off = |it: &Submission| it.open.iter().any(|&(_, node, _)| !cx.view.reaches(node));
+    let is_cut_off = |submission: &Submission| {
+        submission.open.iter().any(|&(_, node, _)| !cx.view.reaches(node))
+    };
     let pending = client.pending.values();
-    let ids: Vec<_> = pending.filter(|it| is_cut_off(it)).map(|it| it.id).collect();
+    let ids: Vec<_> = pending
+        .filter(|submission| is_cut_off(submission))
+        .map(|submission| submission.id)
+        .collect();
     for id in ids {
         let Some(mut submission) = client.take(id) else { continue };
         submission.open.retain(|&mut (_, node, _)| cx.view.reaches(node));
@@ -221,7 +226,7 @@ impl Submission {
         // A large transaction keeps many leaders busy, and takeovers would only add to that.
         let busy_ms = match self.job.task.command() {
             Some(command) => Size::of_command(command).extra_ms().min(left_ms) / 2,
-            None => self.job.task.step().map_or(0, |it| (it.patience_ms / 2).min(left_ms / 4)),
+            None => self.job.task.step().map_or(0, |step| (step.patience_ms / 2).min(left_ms / 4)),
         };
         let retry_ms = Patience::LogLeader(&self.job).ms(cx).max(busy_ms.into())
             + REQUEST_ROUND_TRIPS * round_trips.farthest_ms(quorums.members());
@@ -295,7 +300,7 @@ impl Submission {
             return true;
         }
         // Likewise, only a retry of a commit looks for the result of a forgotten decision.
-        if self.job.task.step().is_some_and(|it| matches!(it.action, Action::Commit { .. })) {
+        if self.job.task.step().is_some_and(|step| matches!(step.action, Action::Commit { .. })) {
             let Reply::Internal(InternalReply::Step(reply)) = reply else { return true };
             return !matches!(**reply, StepReply::Conflict | StepReply::WatchFailed);
         }
@@ -310,7 +315,7 @@ impl Submission {
         if let Some(me) = me.filter(|me| is_usable(me) && self.redirects(client, quorums)) {
             return me;
         }
-        if let Some(leader) = leader.filter(|it| is_usable(it) && !self.avoid.contains(it)) {
+        if let Some(leader) = leader.filter(|node| is_usable(node) && !self.avoid.contains(node)) {
             return leader;
         }
         // The coordinators of a site try the replicas in the same order, so they agree on a leader.
@@ -496,12 +501,14 @@ impl Submission {
         let quorums = self.quorums(cx.view);
         self.pass_over_silent(client, &quorums);
         let is_unanswered = self.is_uncertain || !self.open.is_empty();
-        if is_unanswered
+        let mut needs_nudge = is_unanswered
             && !quorums.has_primary
             && !matches!(self.continuation, Continuation::Nudged(..) | Continuation::Probed(_))
-            && !planted(ExtraBug::LogSlotLeftPending)
-            && Quorum::majority(quorums.current).is_reachable(cx.view)
-        {
+            && Quorum::majority(quorums.current).is_reachable(cx.view);
+        if planted(ExtraBug::LogSlotLeftPending) {
+            needs_nudge = false;
+        }
+        if needs_nudge {
             client.nudges.request_after_silence(self.partition);
         }
         let leader = if quorums.has_primary { "primary" } else { "leader of its partition" };

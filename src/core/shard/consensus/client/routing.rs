@@ -54,12 +54,13 @@ pub(crate) fn begin(
     cx: &mut Context<'_>,
     ticket: Ticket,
     request: Box<Request>,
-    (path, begin): (Path, Begin),
+    path: Path,
+    begin: Begin,
 ) -> Result<(), Fault> {
     let (origin, left_ms) = (Origin::Client(ticket), request.left_ms);
     let deadline = Deadline::after(cx.now.mono, left_ms);
     if let Op::Outcome { id, key } = &request.op {
-        ask_for_outcome(cx, origin, (*id, key.clone(), left_ms), None);
+        ask_for_outcome(cx, origin, *id, key.clone(), left_ms, None);
     } else if path == Path::PlainAfterLog {
         let continuation = Continuation::Resume(Plain { ticket, request, deadline, begin });
         submit(cx, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), continuation);
@@ -78,7 +79,8 @@ pub(crate) fn begin(
 pub(crate) fn nudge(cx: &mut Context<'_>, partition: PartitionId) {
     let distance_ms = REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
     let left_ms = NUDGE_MS + u32::try_from(distance_ms).expect("round trips are bounded");
-    let number = cx.partitions.owned_mut(partition).map_or(0, |it| it.retries.begin_barrier());
+    let number =
+        cx.partitions.owned_mut(partition).map_or(0, |owned| owned.retries.begin_barrier());
     let continuation = Continuation::Nudged(partition, number);
     submit(cx, (partition, left_ms), Job::internal(Task::Barrier, 0), continuation);
 }
@@ -107,7 +109,7 @@ pub(super) fn finish(
             // A snapshot lists other keys than its request names.
             if let Reply::Page(page) = &mut reply {
                 for (key, read) in &mut page.items {
-                    if let Some(read) = read.as_mut().filter(|it| it.siblings.len() > 1) {
+                    if let Some(read) = read.as_mut().filter(|read| read.siblings.len() > 1) {
                         read.merge = cx.view.merge_rule(key);
                     }
                 }
@@ -120,7 +122,8 @@ pub(super) fn finish(
             cx.answer(Origin::Client(plain.ticket), Seq(0), reply);
         }
         Continuation::Outcome { origin, plain } => {
-            let is_applied = matches!(&reply, Reply::Outcome(it) if it.known == Known::Applied);
+            let is_applied =
+                matches!(&reply, Reply::Outcome(outcome) if outcome.known == Known::Applied);
             let unsure = plain.filter(|plain| plain.known == Known::Unknown && !is_applied);
             cx.answer(origin, Seq(0), unsure.map_or(reply, Reply::Outcome));
         }
@@ -132,7 +135,7 @@ pub(super) fn finish(
             client.collector.on_answer(cx, partition, Some(swept));
         }
         Continuation::Nudged(partition, number) => {
-            client.nudges.on_end(cx, (partition, number), !matches!(reply, Reply::Fault(_)));
+            client.nudges.on_end(cx, partition, number, !matches!(reply, Reply::Fault(_)));
         }
     }
 }
@@ -167,7 +170,7 @@ pub(super) fn fail(
         }
         Continuation::Swept(partition) => client.collector.on_answer(cx, partition, None),
         Continuation::Nudged(partition, number) => {
-            client.nudges.on_end(cx, (partition, number), false);
+            client.nudges.on_end(cx, partition, number, false);
         }
     }
 }

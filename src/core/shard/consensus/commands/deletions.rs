@@ -32,7 +32,7 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
     let (mut read, position) = (super::read(workspace, key), workspace.last());
     if read.siblings.is_empty() {
         let is_busy =
-            workspace.layout.as_ref().is_some_and(|it| it.is_single_partition(key.bucket));
+            workspace.layout.as_ref().is_some_and(|layout| layout.is_single_partition(key.bucket));
         let deletions = &mut workspace.deletions;
         let capacity = if is_busy { LOG_DELETIONS_MAX } else { deletions.capacity };
         let [newer, older] = &mut deletions.watched;
@@ -61,7 +61,7 @@ impl Deletions {
             self.since.seq = seq;
         }
         self.keys.push_back((dot.seq, token));
-        if let Some(seq) = self.watched.iter_mut().find_map(|it| it.get_mut(&token)) {
+        if let Some(seq) = self.watched.iter_mut().find_map(|watched| watched.get_mut(&token)) {
             *seq = dot.seq;
         }
     }
@@ -78,7 +78,12 @@ impl Deletions {
     /// Whether a key may have been deleted after the log was at `position`.
     pub(super) fn may_include(&self, token: Token, position: Dot) -> bool {
         let seq = if position.actor == self.since.actor { position.seq } else { 0 };
-        if self.watched.iter().find_map(|it| it.get(&token)).is_some_and(|&last| last <= seq) {
+        if self
+            .watched
+            .iter()
+            .find_map(|watched| watched.get(&token))
+            .is_some_and(|&last| last <= seq)
+        {
             return false;
         }
         let mut later = self.keys.iter().rev().take_while(|(other, _)| *other > seq);

@@ -53,7 +53,7 @@ impl Directory<'_> {
         let source = &mut |id| workspace.page(store, id);
         let stored = source(PageId::DIRECTORY);
         let mut attempt = |value: Option<StoredPage>| {
-            let payload = value.map(|it| it.bytes().clone());
+            let payload = value.map(|page| page.bytes().clone());
             let trees = Paged::open(Kind::List, payload.unwrap_or_default(), workspace.page_bytes);
             let mut directory = Directory { trees, source: &mut *source, deleted: Vec::new() };
             work(&mut directory).map(|result| (result, directory.trees, directory.deleted))
@@ -133,10 +133,13 @@ impl Directory<'_> {
                 page => page?,
             };
             for (child, is_leaf) in page.into_iter().flat_map(|page| page.children(id)) {
-                if !is_leaf {
-                    self.add_garbage(child)?;
-                } else if !planted(ExtraBug::CollectorSkipsLeaves) {
+                if planted(ExtraBug::CollectorSkipsLeaves) && is_leaf {
+                    continue;
+                }
+                if is_leaf {
                     self.deleted.push(child);
+                } else {
+                    self.add_garbage(child)?;
                 }
             }
             self.deleted.push(id);
@@ -207,7 +210,8 @@ pub(crate) fn run_sweep(
 impl Workspace {
     /// Whether a version of a key that has not expired is a head of this generation.
     fn names(&self, key: &Key, generation: Generation) -> bool {
-        let versions = self.object(key).entries.iter().filter(|it| !it.is_expired(self.unix_ms));
+        let versions =
+            self.object(key).entries.iter().filter(|entry| !entry.is_expired(self.unix_ms));
         versions.filter_map(Head::of).any(|head| head.generation == generation)
     }
 }

@@ -49,7 +49,8 @@ pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) 
 
 /// The reply that a retry of a command gets, if that is not the first `reply`.
 pub(super) fn reply_for_retries(command: &Command, reply: &Reply) -> Option<Reply> {
-    let may_publish = matches!(command, Command::Transaction(it) if it.may_publish());
+    let may_publish =
+        matches!(command, Command::Transaction(transaction) if transaction.may_publish());
     may_publish.then(|| transaction::for_retries(reply)).flatten()
 }
 
@@ -134,8 +135,8 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let shown = typed::run(&mut keyspace, command, previous)?;
     workspace.steps += keyspace.steps();
     let expected = version::Expected::of(workspace, command)?;
-    let unseen = expected.as_ref().and_then(|it| it.unseen_siblings(workspace));
-    let events = if expected.is_none_or(|it| it.is_met(workspace)) {
+    let unseen = expected.as_ref().and_then(|expected| expected.unseen_siblings(workspace));
+    let events = if expected.is_none_or(|expected| expected.is_met(workspace)) {
         let key_events = keyspace.take_events();
         let events = workspace.commit(keyspace.into_effects().collect())?;
         workspace.add_key_events(key_events);

@@ -32,8 +32,9 @@ impl Workspace {
         &mut self,
         pages: impl IntoIterator<Item = (PageId, Option<StoredPage>)>,
     ) {
-        let size =
-            |page: Option<&StoredPage>| size_of::<Key>() + page.map_or(0, |it| it.bytes().len());
+        let size = |page: Option<&StoredPage>| {
+            size_of::<Key>() + page.map_or(0, |page| page.bytes().len())
+        };
         for (id, page) in pages {
             self.bytes += size(page.as_ref());
             self.bytes -= self.pages.insert(id, page).map_or(0, |old| size(old.as_ref()));
@@ -67,9 +68,14 @@ impl Workspace {
             };
             if let Effect::Store { kind, payload, .. } = effect
                 && let Some(Head { generation, .. }) = Head::decode(*kind, payload)
-                && self.value(key).and_then(Head::of).is_none_or(|it| it.generation != generation)
-                && !(pages.is_empty() && planted(ExtraBug::RenameKeepsPageOwner))
+                && self
+                    .value(key)
+                    .and_then(Head::of)
+                    .is_none_or(|head| head.generation != generation)
             {
+                if planted(ExtraBug::RenameKeepsPageOwner) && pages.is_empty() {
+                    continue;
+                }
                 owners.push((generation, key.clone()));
             }
         }
@@ -113,7 +119,8 @@ pub(crate) fn drop_stale_names(
     store: &mut PageSource<'_>,
     key: &Key,
 ) -> Option<bool> {
-    let is_due = |it: &&Entry| Head::of(it).is_some_and(|head| head.has_stale_names(Kind::of(it)));
+    let is_due =
+        |entry: &&Entry| Head::of(entry).is_some_and(|head| head.has_stale_names(Kind::of(entry)));
     // The write would replace siblings that no client has seen.
     let value = workspace.value(key).filter(|_| workspace.object(key).entries.len() == 1);
     let Some(Entry { payload, expiry_ms, .. }) = value.filter(is_due).cloned() else {

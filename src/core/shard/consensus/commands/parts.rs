@@ -20,20 +20,22 @@ pub(crate) fn read_part(
 ) -> Result<Reply, Stop> {
     let (read, source) =
         (super::read(workspace, &download.key), &mut |id| workspace.page(store, id));
-    let part = part_of(read, (source, workspace.page_bytes), download)?;
+    let part = part_of(read, source, workspace.page_bytes, download)?;
     Ok(charge_part(workspace, part))
 }
 
 /// Counts the work of reading a part, and returns its reply.
 pub(crate) fn charge_part(workspace: &mut Workspace, part: Read) -> Reply {
-    workspace.steps += part.siblings.first().map_or(0, |it| it.payload.len() / STEP_BYTES) as u64;
+    workspace.steps +=
+        part.siblings.first().map_or(0, |entry| entry.payload.len() / STEP_BYTES) as u64;
     Reply::Read(part)
 }
 
 /// Puts one part in place of the head that a read has found.
 pub(crate) fn part_of(
     mut read: Read,
-    (source, page_bytes): (&mut PageSource<'_>, usize),
+    source: &mut PageSource<'_>,
+    page_bytes: usize,
     Download { cursor, bytes, may_repeat, .. }: &Download,
 ) -> Result<Read, Stop> {
     read.context.clear();
@@ -44,7 +46,8 @@ pub(crate) fn part_of(
         Fault::BadCursor { text: String::from(text) }
     };
     let (head, from) = (Head::of(winner), Position::decode(cursor));
-    if !cursor.is_empty() && from.as_ref().is_none_or(|it| head.is_none() && !it.is_start()) {
+    if !cursor.is_empty() && from.as_ref().is_none_or(|cursor| head.is_none() && !cursor.is_start())
+    {
         return Err(lost().into());
     }
     if let Some(head) = head {
@@ -57,7 +60,7 @@ pub(crate) fn part_of(
         };
         let Part { payload, next } = reader.read(from)?.ok_or_else(lost)?;
         winner.payload = payload;
-        read.context = next.map(|it| it.encode()).unwrap_or_default();
+        read.context = next.map(|cursor| cursor.encode()).unwrap_or_default();
     }
     Ok(read)
 }

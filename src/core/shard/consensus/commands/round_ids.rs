@@ -33,7 +33,7 @@ impl RoundIds {
 
     /// Notes that the current command writes or deletes a key. Returns the id for its value.
     pub(super) fn on_write(&mut self, key: &Key) -> RoundId {
-        let serial = self.late.get(key).map_or(self.of_command, |it| self.of_command.max(*it));
+        let serial = self.late.get(key).map_or(self.of_command, |late| self.of_command.max(*late));
         if serial != self.first {
             self.late.insert(key.clone(), serial);
         }

@@ -92,9 +92,9 @@ impl Workspace {
         step: &Step,
         part: &Part,
     ) -> Result<Staged, Fault> {
-        let changed = || step.keys.iter().zip(&part.uses).filter(|it| it.1.change.is_some());
+        let changed = || step.keys.iter().zip(&part.uses).filter(|(_, used)| used.change.is_some());
         let effects: Effects = changed()
-            .filter_map(|(key, it)| Some((key.clone(), effect(it.change.clone()?))))
+            .filter_map(|(key, used)| Some((key.clone(), effect(used.change.clone()?))))
             .collect();
         self.check_room(&effects)?;
         if self
@@ -109,7 +109,7 @@ impl Workspace {
         for ((key, effect), (_, used)) in effects.into_iter().zip(changed()) {
             let (is_ordered, is_blind) = (view.orders_writes(&key), used.version.is_none());
             let basis = self.value(&key).filter(|_| is_ordered && !is_blind);
-            let basis_lasts_until_ms = basis.map_or(0, |it| lasts_until_ms(it.expiry_ms));
+            let basis_lasts_until_ms = basis.map_or(0, |entry| lasts_until_ms(entry.expiry_ms));
             let generation = if let Effect::Store { kind, payload, .. } = &effect {
                 Head::decode(*kind, payload).map(|head| head.generation)
             } else {
@@ -156,15 +156,20 @@ impl Workspace {
         let new_owner = |write: &StagedWrite| {
             let generation = write.generation?;
             let old = self.value(&write.key).and_then(Head::of);
-            old.is_none_or(|it| it.generation != generation)
+            old.is_none_or(|head| head.generation != generation)
                 .then(|| (generation, write.key.clone()))
         };
         let owners: Vec<_> = writes.iter().filter_map(new_owner).collect();
         Directory::add(self, store, &owners, &pages.detached)?;
         let pages = pages.pages.into_iter();
-        self.put_pages(pages.map(|(id, page)| (id, page.map(|it| StoredPage::decode(id, it)))));
+        self.put_pages(
+            pages.map(|(id, page)| (id, page.map(|bytes| StoredPage::decode(id, bytes)))),
+        );
         self.add_key_events(key_events);
-        Ok(writes.into_iter().map(|it| (self.partition, self.merge_staged(it, corrupt))).collect())
+        Ok(writes
+            .into_iter()
+            .map(|write| (self.partition, self.merge_staged(write, corrupt)))
+            .collect())
     }
 
     fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {

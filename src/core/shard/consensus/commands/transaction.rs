@@ -46,7 +46,7 @@ pub(crate) fn run(
         // The key is a slice of its command, which may be long.
         let key = Key { bytes: Bytes::copy_from_slice(&key.bytes), ..*key };
         let needs_guard =
-            || transaction.keys.iter().chain([&key]).any(|it| workspace.meets_plain_writes(it));
+            || transaction.keys.iter().chain([&key]).any(|key| workspace.meets_plain_writes(key));
         let is_at_hand = workspace.is_written(&key)
             && !workspace.locked.contains(&key.token)
             && !(workspace.is_unguarded && needs_guard());
@@ -86,7 +86,8 @@ pub(crate) fn run(
         ))));
     }
     let value = value?;
-    workspace.bytes += value.bytes() + published.iter().map(|it| it.1.len()).sum::<usize>();
+    workspace.bytes +=
+        value.bytes() + published.iter().map(|(_, message)| message.len()).sum::<usize>();
     let events = workspace.commit_with_pages(store, effects)?;
     workspace.add_key_events(key_events);
     Ok(Evaluated { published, events, ..Evaluated::of(value) }.into_reply())

@@ -51,10 +51,10 @@ impl<'a> Expected<'a> {
     pub(super) fn unseen_siblings(&self, workspace: &Workspace) -> Option<Object> {
         let keeps_siblings = self.context.has_unseen
             && !workspace.meets_plain_writes(self.key)
-            && workspace.layout.as_deref().is_none_or(|it| {
-                it.supports(Capability::AllowMult)
-                    && it.mode() == Mode::Masterless
-                    && !it.is_linearizable(self.key.bucket)
+            && workspace.layout.as_deref().is_none_or(|layout| {
+                layout.supports(Capability::AllowMult)
+                    && layout.mode() == Mode::Masterless
+                    && !layout.is_linearizable(self.key.bucket)
             });
         let mut object =
             keeps_siblings.then(|| workspace.object(self.key).unexpired(workspace.unix_ms))?;
@@ -75,9 +75,11 @@ pub(super) fn keep_siblings(
     let mut context = CausalContext { dots: vec![dot], ..CausalContext::default() };
     unseen.ctx.raise_to(dot);
     if let Some(mut entry) = workspace.value(key).cloned() {
-        let newest = unseen.winner().map_or(0, |it| it.hlc.0);
+        let newest = unseen.winner().map_or(0, |entry| entry.hlc.0);
         entry.hlc = entry.hlc.max(Hlc(newest.saturating_add(1)));
-        unseen.entries.insert(unseen.entries.partition_point(|it| it.dot < dot), entry.clone());
+        unseen
+            .entries
+            .insert(unseen.entries.partition_point(|entry| entry.dot < dot), entry.clone());
         context = CausalContext::of_one_sibling(unseen.cover(), &entry);
     }
     let siblings = u32::try_from(unseen.visible().len()).unwrap_or(u32::MAX);

@@ -150,7 +150,10 @@ impl Workspace {
 
     /// What a key held before the entry, while a snapshot is open.
     pub(crate) fn original(&self, key: &Key) -> &Object {
-        self.replaced.as_ref().and_then(|it| it.get(key)).unwrap_or_else(|| self.object(key))
+        self.replaced
+            .as_ref()
+            .and_then(|replaced| replaced.get(key))
+            .unwrap_or_else(|| self.object(key))
     }
 
     /// The value of a key: the winner among the versions that have not expired.
@@ -170,7 +173,7 @@ impl Workspace {
     /// The number of elements that blocked clients can take from a key.
     pub(crate) fn poppable(&self, key: &Key) -> usize {
         let value =
-            self.value(key).filter(|it| matches!(Kind::of(it), Kind::List | Kind::SortedSet));
+            self.value(key).filter(|entry| matches!(Kind::of(entry), Kind::List | Kind::SortedSet));
         value.and_then(collection::length).unwrap_or(0)
     }
 
@@ -233,7 +236,8 @@ impl Workspace {
             self.check_many_keys(effects)?;
         }
         if let Some(bytes_max) = self.room.bytes_max {
-            let bytes: usize = effects.iter().map(|(key, it)| self.disk_bytes(key, it)).sum();
+            let bytes: usize =
+                effects.iter().map(|(key, effect)| self.disk_bytes(key, effect)).sum();
             if bytes > bytes_max.saturating_sub(self.bytes) {
                 return Err(Fault::DiskFull);
             }
@@ -291,7 +295,7 @@ impl Workspace {
                 if self
                     .value(key)
                     .and_then(Head::of)
-                    .is_some_and(|it| collection.is_smaller_than(&it)) =>
+                    .is_some_and(|head| collection.is_smaller_than(&head)) =>
             {
                 return Growth::None;
             }
@@ -343,7 +347,11 @@ impl Workspace {
     /// Stores a value. An `expiry_ms` of 0 means none; one in the past deletes the key.
     fn set(&mut self, key: &Key, kind: Kind, payload: Bytes, expiry_ms: u64) -> Dot {
         let (mut hlc, is_ordered) = (self.hlc, self.meets_plain_writes(key));
-        if is_ordered && !planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+        let mut inherits_timestamp = is_ordered;
+        if planted(ExtraBug::LogWriteTakesOwnTimestamp) {
+            inherits_timestamp = false;
+        }
+        if inherits_timestamp {
             let is_blind = self.blind.binary_search(&key.bytes).is_ok();
             let oldest = if is_blind { self.hlc } else { backdated(self.common_time) };
             let object = self.objects.get_mut(key).expect("a key is read before it is written");

@@ -41,14 +41,14 @@ const STARTS_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub(crate) struct Finisher {
     /// When to act on each transaction of each ledger.
-    watched: BTreeMap<PartitionId, BTreeMap<AttemptId, Schedule>>,
+    watched: BTreeMap<PartitionId, BTreeMap<AttemptId, FinishSchedule>>,
     next_survey: Option<Mono>,
     /// When a ledger was asked for from the disk.
     cold_since: Option<Mono>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Schedule {
+struct FinishSchedule {
     first_seen: Mono,
     next_try: Mono,
 }
@@ -93,7 +93,7 @@ impl Finisher {
             match cx.loader.get(cx.table, &key, Reader::Consensus).0 {
                 Lookup::Found(object) => {
                     let ledger = Ledger::of(&object).unwrap_or_default();
-                    start_overdue(cx, (partition, &ledger), schedules, &mut starts);
+                    start_overdue(cx, partition, &ledger, schedules, &mut starts);
                     !ledger.is_settled()
                 }
                 Lookup::Cold => {
@@ -109,8 +109,9 @@ impl Finisher {
 
 fn start_overdue(
     cx: &mut Context<'_>,
-    (partition, ledger): (PartitionId, &Ledger),
-    schedules: &mut BTreeMap<AttemptId, Schedule>,
+    partition: PartitionId,
+    ledger: &Ledger,
+    schedules: &mut BTreeMap<AttemptId, FinishSchedule>,
     starts: &mut usize,
 ) {
     let (now, view, distance_ms) = (cx.now.mono, cx.view, distance_ms(cx));
@@ -125,13 +126,13 @@ fn start_overdue(
         (intent.id, intent.home, Some(partition), patience_ms)
     });
     let here = Home { partition, log: Actor::default() };
-    let decisions = ledger.decisions.iter().map(|it| {
-        let resolving_ms = PARTICIPANT_MS * it.others.len() as u64;
-        (it.id, here, None, DECISION_MS.max(resolving_ms) + distance_ms)
+    let decisions = ledger.decisions.iter().map(|decision| {
+        let resolving_ms = PARTICIPANT_MS * decision.others.len() as u64;
+        (decision.id, here, None, DECISION_MS.max(resolving_ms) + distance_ms)
     });
     let known = std::mem::take(schedules);
     for (id, home, locked, patience_ms) in intents.chain(decisions) {
-        let new = Schedule { first_seen: now, next_try: now };
+        let new = FinishSchedule { first_seen: now, next_try: now };
         let mut schedule = known.get(&id).copied().unwrap_or(new);
         let due = schedule.first_seen.plus_ms(patience_ms + turn_ms).max(schedule.next_try);
         if due <= now && *starts < STARTS_MAX {
@@ -152,10 +153,14 @@ impl Finishing {
         let (operation, deadline) = (cx.operations.open(), cx.now.mono);
         let mut this =
             Self { operation, id, home: home.partition, locked, unresolved: 0, deadline };
-        match locked.filter(|_| planted(ExtraBug::IntentTimesOut)) {
-            Some(partition) => this.send(cx, partition, Action::Resolve(Resolution::Abort)),
-            None => this.send(cx, home.partition, Action::Decide { log: home.log }),
+        let mut step = (home.partition, Action::Decide { log: home.log });
+        if planted(ExtraBug::IntentTimesOut)
+            && let Some(partition) = locked
+        {
+            step = (partition, Action::Resolve(Resolution::Abort));
         }
+        let (partition, action) = step;
+        this.send(cx, partition, action);
         cx.wait(operation, Some(Box::new(this)));
     }
 
@@ -163,7 +168,7 @@ impl Finishing {
         let left_ms = u32::try_from(STEP_MS + distance_ms(cx)).expect("round trips are bounded");
         self.deadline = cx.now.mono.plus_ms(left_ms.into());
         let (origin, step) = (cx.origin_of(self.operation, 0), Step::new(self.id, action));
-        submit_step(cx, origin, (partition, left_ms), step, Copies::Any(1));
+        submit_step(cx, origin, partition, left_ms, step, Copies::Any(1));
     }
 
     /// Returns whether more replies are needed.

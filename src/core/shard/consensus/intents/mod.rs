@@ -107,12 +107,15 @@ impl Intents {
 
     /// Whether a key is locked, other than by the transaction of the age `own`.
     pub(super) fn is_locked(&self, token: Token, own: Option<Arrival>) -> bool {
-        self.ledger.intents.iter().any(|it| Some(it.id.age) != own && it.has_lock(token))
+        self.ledger
+            .intents
+            .iter()
+            .any(|intent| Some(intent.id.age) != own && intent.has_lock(token))
     }
 
     /// The attempt that has locked a key.
     pub(super) fn lock_holder(&self, token: Token) -> Option<AttemptId> {
-        self.ledger.intents.iter().find(|it| it.has_lock(token)).map(|it| it.id)
+        self.ledger.intents.iter().find(|intent| intent.has_lock(token)).map(|intent| intent.id)
     }
 
     /// Whether a key is locked, or reserved by a transaction.
@@ -124,7 +127,7 @@ impl Intents {
     /// Whether a transaction has yet to let an older request use a key. A transaction that has
     /// locked the key for this attempt goes first, because the older ones wait for that lock.
     pub(super) fn must_yield(&self, token: Token, age: Arrival, holder: Holder) -> bool {
-        match self.ledger.intents.iter().find(|it| it.has_lock(token)) {
+        match self.ledger.intents.iter().find(|intent| intent.has_lock(token)) {
             Some(intent) if intent.id.age != age => true,
             Some(intent) if intent.is_placeholder => false,
             Some(_) | None => self.reservations.is_ahead(token, age, holder),
@@ -192,7 +195,8 @@ impl Intents {
     pub(super) fn write(&mut self, env: &Env<'_, '_>, workspace: &mut Workspace) {
         let Some(Changes { records, .. }) = self.changes.take() else { return };
         self.has_forgotten = false;
-        let large = records.into_iter().map(|(id, it)| (Intent::writes_key(env.tokens(), id), it));
+        let large =
+            records.into_iter().map(|(id, writes)| (Intent::writes_key(env.tokens(), id), writes));
         let ledger = (Ledger::key(env.tokens()), Some(encode(&self.ledger)));
         workspace.write_pages(large.chain([ledger]), &env.unread_page());
     }
@@ -227,7 +231,7 @@ impl Intents {
 
     /// The position of the intent of this attempt or of an earlier one.
     fn position(&self, id: AttemptId) -> Option<usize> {
-        self.ledger.intents.iter().position(|it| it.id.age == id.age && it.id <= id)
+        self.ledger.intents.iter().position(|intent| intent.id.age == id.age && intent.id <= id)
     }
 
     fn remove(&mut self, id: AttemptId) {

@@ -47,7 +47,9 @@ impl Permits {
     }
 
     pub(super) fn is_valid(&self, id: AttemptId, permit: Permit) -> bool {
-        self.grants.get(&id.age).is_some_and(|it| (it.attempt, it.permit) == (id.number, permit))
+        self.grants
+            .get(&id.age)
+            .is_some_and(|grant| (grant.attempt, grant.permit) == (id.number, permit))
     }
 
     /// Ends this attempt and the earlier ones.

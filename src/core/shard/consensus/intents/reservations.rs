@@ -97,7 +97,8 @@ impl Reservations {
 
     pub(crate) fn expire(&mut self, has_lapsed: impl Fn(&Claim) -> bool) {
         let claims = self.by_age.values().map(|(claim, _)| claim);
-        let lapsed: Vec<_> = claims.filter(|it| has_lapsed(it)).map(|it| it.id).collect();
+        let lapsed: Vec<_> =
+            claims.filter(|claim| has_lapsed(claim)).map(|claim| claim.id).collect();
         for id in lapsed {
             self.release(id);
         }

@@ -63,9 +63,9 @@ impl StepRun<'_, '_, '_, '_> {
         let outcome = match &step.action {
             Action::Read { wanted, .. } => self.read(step, wanted),
             Action::Validate(versions) => self.validate(step, versions),
-            Action::Prepare { permit, home, part } => self.prepare(step, (*permit, *home), part),
+            Action::Prepare { permit, home, part } => self.prepare(step, *permit, *home, part),
             Action::Commit { permit, part, others, result } => {
-                self.commit(step, (*permit, part.as_ref()), (others, result))
+                self.commit(step, *permit, part.as_ref(), others, result)
             }
             Action::Resolve(resolution) => self.resolve(step, *resolution),
             Action::Decide { log } => Ok(self.decide(step, *log)),
@@ -127,24 +127,30 @@ impl StepRun<'_, '_, '_, '_> {
         if !self.look_at_keys(step)? {
             return Ok(StepReply::WatchFailed);
         }
-        if step.keys.iter().zip(versions).any(|(key, it)| self.workspace.has_changed(key, it))
-            && !planted(ExtraBug::NoVersionCheck)
+        if planted(ExtraBug::NoVersionCheck) {
+            return self.resolve(step, Resolution::Abort);
+        }
+        if step
+            .keys
+            .iter()
+            .zip(versions)
+            .any(|(key, version)| self.workspace.has_changed(key, version))
         {
             return Ok(StepReply::Conflict);
         }
         self.resolve(step, Resolution::Abort)
     }
 
-    fn prepare(&mut self, step: &Step, (permit, home): (Permit, Home), part: &Part) -> Outcome {
+    fn prepare(&mut self, step: &Step, permit: Permit, home: Home, part: &Part) -> Outcome {
         if let Some(staged) = self.intents.staged(step.id) {
             let is_intact = staged.versions == self.workspace.digest_versions(&step.keys);
             sometimes!("a plain write came between a prepare and its lock", !is_intact);
             return Ok(if is_intact { StepReply::Done(Vec::new()) } else { StepReply::Conflict });
         }
         // Only the home knows whether a retry has taken effect before.
-        let request = step.request.map(|it| RequestName { is_retry: false, ..it });
+        let request = step.request.map(|name| RequestName { is_retry: false, ..name });
         if let Some(Reply::Fault(fault)) =
-            request.and_then(|it| self.results.replay_step(it, &step.keys))
+            request.and_then(|name| self.results.replay_step(name, &step.keys))
         {
             return Ok(StepReply::FirstResult(Box::new(Reply::Fault(fault))));
         }
@@ -155,10 +161,11 @@ impl StepRun<'_, '_, '_, '_> {
         let (mut writes, mut locks) = (staged.writes.iter(), Vec::new());
         for (key, used) in step.keys.iter().zip(&part.uses) {
             let write = used.change.as_ref().and_then(|_| writes.next());
-            let round = write.and_then(|it| it.object.entries.first()?.round());
-            if write.is_some() || !planted(ExtraBug::NoIntentForReads) {
-                locks.push(Lock { token: key.token, bucket: key.bucket, round });
+            let round = write.and_then(|write| write.object.entries.first()?.round());
+            if planted(ExtraBug::NoIntentForReads) && write.is_none() {
+                continue;
             }
+            locks.push(Lock { token: key.token, bucket: key.bucket, round });
         }
         locks.order_by_key(|lock| lock.token);
         self.workspace.locked.extend(locks.iter().map(|lock| lock.token));
@@ -168,7 +175,7 @@ impl StepRun<'_, '_, '_, '_> {
             coordinator: self.coordinator,
             patience_ms: step.patience_ms,
             locks,
-            is_placeholder: part.uses.iter().all(|it| *it == KeyUse::default()),
+            is_placeholder: part.uses.iter().all(|used| *used == KeyUse::default()),
             writes: None,
         };
         self.intents.insert(intent, &staged);
@@ -178,10 +185,12 @@ impl StepRun<'_, '_, '_, '_> {
     fn commit(
         &mut self,
         step: &Step,
-        (permit, part): (Permit, Option<&Part>),
-        (others, result): (&[PartitionId], &Bytes),
+        permit: Permit,
+        part: Option<&Part>,
+        others: &[PartitionId],
+        result: &Bytes,
     ) -> Outcome {
-        if self.intents.ledger.decisions.iter().any(|it| it.id == step.id) {
+        if self.intents.ledger.decisions.iter().any(|decision| decision.id == step.id) {
             return Ok(self.done_before());
         }
         let has_permit = self.intents.permits.is_valid(step.id, permit);
@@ -235,7 +244,9 @@ impl StepRun<'_, '_, '_, '_> {
 
     fn decide(&mut self, step: &Step, log: Actor) -> StepReply {
         self.intents.store_forgotten();
-        if let Some(decision) = self.intents.ledger.decisions.iter().find(|it| it.id == step.id) {
+        if let Some(decision) =
+            self.intents.ledger.decisions.iter().find(|decision| decision.id == step.id)
+        {
             return StepReply::Decided(Resolution::Commit, decision.others.clone());
         }
         if !planted(ExtraBug::CommitAfterAbort) {
@@ -288,9 +299,12 @@ impl StepRun<'_, '_, '_, '_> {
             return Ok(Some(StepReply::WatchFailed));
         }
         let is_current = step.keys.iter().zip(&part.uses).all(|(key, used)| {
-            used.version.as_ref().is_none_or(|it| self.workspace.has_version(key, it))
+            used.version.as_ref().is_none_or(|version| self.workspace.has_version(key, version))
         });
-        Ok((!is_current && !planted(ExtraBug::NoVersionCheck)).then_some(StepReply::Conflict))
+        if planted(ExtraBug::NoVersionCheck) {
+            return Ok(None);
+        }
+        Ok((!is_current).then_some(StepReply::Conflict))
     }
 
     /// The writes of the step's intent, unless it has none that can still be applied.
@@ -299,7 +313,7 @@ impl StepRun<'_, '_, '_, '_> {
         let mut read = BTreeSet::new();
         read.extend(&step.keys);
         if !staged.writes.iter().all(|write| read.contains(&write.key)) {
-            return Err(Stop::Unread(staged.writes.into_iter().map(|it| it.key).collect()));
+            return Err(Stop::Unread(staged.writes.into_iter().map(|write| write.key).collect()));
         }
         Ok(Some(staged).filter(|staged| !self.workspace.has_overtaken(staged)))
     }
@@ -317,10 +331,11 @@ impl StepRun<'_, '_, '_, '_> {
 
     /// Keeps a trace of an intent that is dropped although other partitions may have committed.
     fn record_loss(&mut self, step: &Step) {
-        let Some(intent) = self.intents.intent(step.id).filter(|it| !it.is_placeholder) else {
+        let Some(intent) = self.intents.intent(step.id).filter(|intent| !intent.is_placeholder)
+        else {
             return;
         };
-        let writes = self.intents.staged(step.id).into_iter().flat_map(|it| it.writes);
+        let writes = self.intents.staged(step.id).into_iter().flat_map(|staged| staged.writes);
         let keys = writes.take(LOST_KEYS_MAX).map(|write| write.key).collect();
         let lost = LostIntent { id: step.id, home: intent.home.partition, keys };
         self.intents.ledger.lost.insert(0, lost);
@@ -331,12 +346,14 @@ impl StepRun<'_, '_, '_, '_> {
 impl Intents {
     /// Whether a step has just been prepared on keys that a plain write may reach before the lock.
     pub(crate) fn needs_recheck(&self, env: &Env<'_, '_>, step: &Step) -> bool {
+        if planted(ExtraBug::PrepareNotRechecked) {
+            return false;
+        }
         matches!(step.action, Action::Prepare { .. })
-            && self.changes.as_ref().is_some_and(|it| it.prepared.contains(&step.id))
+            && self.changes.as_ref().is_some_and(|changes| changes.prepared.contains(&step.id))
             && self.intent(step.id).is_some_and(|intent| !intent.is_placeholder)
             && !env.quorums.has_primary
             && !step.keys.iter().all(|key| env.cx.view.is_linearizable(key.bucket))
-            && !planted(ExtraBug::PrepareNotRechecked)
     }
 }
 
@@ -355,7 +372,7 @@ pub(crate) fn needs_no_majority(
             (step.id.number == 0 || step.keys.is_empty())
                 && matches!(job.copies, Copies::Any(..=1))
                 && step.watched.is_empty()
-                && step.request.is_none_or(|it| !it.is_retry && !it.id.is_given())
+                && step.request.is_none_or(|name| !name.is_retry && !name.id.is_given())
                 && step.keys.iter().all(|key| objects[key].entries.iter().all(is_decided))
         }
         Action::Resolve(Resolution::Abort | Resolution::Retry) => {

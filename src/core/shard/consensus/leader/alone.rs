@@ -44,7 +44,7 @@ impl Leader {
             return AtOnce::Declined;
         };
         let state = (Room::default(), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, (head, None), (snapshot, false), state);
+        let mut evaluation = Evaluation::new(env, replica, head, None, (snapshot, false), state);
         let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests);
         self.deletions = evaluation.end_requests(env);
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
@@ -52,7 +52,7 @@ impl Leader {
         let key_events = evaluation.take_key_events();
         if let (Some(entry), _) =
             evaluation.finish(env, self.proposer.term.id_after(&head), &mut self.requests.intents)
-            && !self.proposer.decide_alone(env, replica, (head, &entry), &[])
+            && !self.proposer.decide_alone(env, replica, head, &entry, &[])
         {
             self.proposer.propose(env, replica, entry);
             let pending = PendingReply::new(waiter, reply, key_events);

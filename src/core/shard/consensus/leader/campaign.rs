@@ -57,14 +57,15 @@ impl Campaign {
         let follows_loss = env.quorums.has_lost_majority()
             && env.cx.view.supports(Capability::SurvivorReconciliation)
             && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
-        if (!follows_loss || self.survivors.reconcile(env, (ballot, since), is_due))
+        if (!follows_loss || self.survivors.reconcile(env, ballot, since, is_due))
             && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)
         {
-            if follows_loss
-                && entry.head.last.seq == 0
-                && env.owned().undo.is_torn()
-                && !planted(ExtraBug::TornTreesKept)
-            {
+            let mut has_torn_trees =
+                follows_loss && entry.head.last.seq == 0 && env.owned().undo.is_torn();
+            if planted(ExtraBug::TornTreesKept) {
+                has_torn_trees = false;
+            }
+            if has_torn_trees {
                 let better = self.survivors.better_leader(env);
                 if better.is_some() || replica.follower.is_applying() {
                     broadcaster.restart_at(env.now().plus_ms(POLL_MS));
@@ -91,6 +92,12 @@ impl Campaign {
         self.promises.values().filter_map(|(vote, _)| vote.as_ref())
     }
 
+    /// Whether enough of the promises come from replicas that have not lost their votes.
+    fn has_trusted_quorum(&self, env: &Env<'_, '_>) -> bool {
+        let is_trusted = |node| matches!(self.promises.get(&node), Some((_, true)));
+        env.quorums.count(is_trusted) >= env.quorums.promises()
+    }
+
     /// The entry to propose first, once the promises are there and this replica has caught up.
     fn first_entry(
         &mut self,
@@ -100,10 +107,9 @@ impl Campaign {
         is_due: bool,
     ) -> Option<Arc<LogEntry>> {
         let quorums = env.quorums;
-        let trusted = quorums.count(|node| self.promises.get(&node).is_some_and(|it| it.1));
+        let is_certain = self.has_trusted_quorum(env);
         let has_all =
             quorums.count(|node| self.promises.contains_key(&node)) == quorums.current.len();
-        let is_certain = trusted >= quorums.promises();
         if !self.promises.contains_key(&env.me) || !is_certain && !has_all {
             return None;
         }
@@ -128,9 +134,14 @@ impl Campaign {
             let id = EntryId { ballot, index: head.id.index + 1 };
             return Some(empty(Head { id, parent: None, before: last, last, ..head }));
         }
-        let has_gap = !env.has_applied(head.before) && !planted(Bug::LogLeadsWithoutCatchUp);
-        let is_cut_short =
-            quorums.precedes_loss(head.id.ballot) && !planted(ExtraBug::LogContinuesAfterLoss);
+        let mut has_gap = !env.has_applied(head.before);
+        if planted(Bug::LogLeadsWithoutCatchUp) {
+            has_gap = false;
+        }
+        let mut is_cut_short = quorums.precedes_loss(head.id.ballot);
+        if planted(ExtraBug::LogContinuesAfterLoss) {
+            is_cut_short = false;
+        }
         let is_alone = has_gap && quorums.is_single() && !replica.follower.is_applying();
         if !is_certain || is_alone || is_cut_short && !has_gap {
             // The entry may have been acknowledged, and nobody can tell any more: keep its writes.
@@ -141,11 +152,8 @@ impl Campaign {
                 return Some(first);
             }
             // Replies will show those writes, so a majority needs them before the log goes on.
-            return Some(Arc::new(LogEntry {
-                head: first.head,
-                items: entry.items.clone(),
-                adds: entry.adds,
-            }));
+            let items = entry.items.clone();
+            return Some(Arc::new(LogEntry { head: first.head, items, adds: entry.adds }));
         }
         let highest = env.owned().clock().highest_of(head.last.actor);
         if quorums.is_single() && applied == highest && applied > head.last.seq {

@@ -56,7 +56,7 @@ impl FormerReplicas {
             let informed = former.iter().filter(|&&node| is_informed(node)).count();
             informed >= meets_every_majority(former.len())
                 && quorum_by_site(copies, view, caller, former)
-                    .is_none_or(|it| !it.has_members() || it.is_met(is_informed))
+                    .is_none_or(|quorum| !quorum.has_members() || quorum.is_met(is_informed))
         })
     }
 
@@ -68,9 +68,11 @@ impl FormerReplicas {
 /// The old replica set, if plain reads have just moved away from it.
 fn awaited<'a>(env: &Env<'_, 'a>) -> Option<&'a [NodeId]> {
     let view = env.cx.view;
+    if planted(ExtraBug::LogIgnoresFormerReplicas) {
+        return None;
+    }
     let applies = view.layout()?.stage() == Some(Stage::Moved)
         && !env.quorums.has_primary
-        && env.cx.view.supports(Capability::OrderedWrites)
-        && !planted(ExtraBug::LogIgnoresFormerReplicas);
+        && env.cx.view.supports(Capability::OrderedWrites);
     view.joint_replicas(env.partition).filter(|_| applies)
 }

@@ -27,22 +27,24 @@ use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task}
 /// Whether a task is a transaction on several keys, of which plain writes can reach some.
 #[inline]
 pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
-    matches!(task.command(), Some(Command::Transaction(it)) if it.keys.len() > 1)
+    matches!(task.command(), Some(Command::Transaction(transaction)) if transaction.keys.len() > 1)
         && meets_plain_writes(env, task)
 }
 
 fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
-    env.names_rounds()
-        && !planted(ExtraBug::RoundNotGuarded)
-        && task.keys().any(|key| env.cx.view.orders_writes(key))
+    if planted(ExtraBug::RoundNotGuarded) {
+        return false;
+    }
+    env.names_rounds() && task.keys().any(|key| env.cx.view.orders_writes(key))
 }
 
 impl Leader {
     /// Guards a round whose local read takes several steps. A script may yet use more keys.
     pub(super) fn guard_local_read(&mut self, env: &mut Env<'_, '_>, round: &mut Round) {
         let tasks = || round.waiters.iter().map(|waiter| &waiter.job.task);
-        let may_be_needed =
-            |it: &Task| is_needed(env, it) || it.has_script() && meets_plain_writes(env, it);
+        let may_be_needed = |task: &Task| {
+            is_needed(env, task) || task.has_script() && meets_plain_writes(env, task)
+        };
         if round.guard.is_none() && tasks().any(may_be_needed) {
             round.guard = Some(self.guard(env, None, tasks().flat_map(Task::keys)));
         }
@@ -69,11 +71,12 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         round: &mut Round,
-        (entry, basis): (&LogEntry, Option<&[KeyBasis]>),
+        entry: &LogEntry,
+        basis: Option<&[KeyBasis]>,
     ) {
         round.guard = Some(match basis {
-            Some(keys) => self.guard(env, round.guard, keys.iter().map(|it| &it.key)),
-            None => self.guard(env, round.guard, entry.items.iter().map(|it| &it.key)),
+            Some(keys) => self.guard(env, round.guard, keys.iter().map(|read| &read.key)),
+            None => self.guard(env, round.guard, entry.items.iter().map(|item| &item.key)),
         });
         replica.acceptor.note_guard(env);
     }

@@ -63,10 +63,12 @@ impl Handoff {
         if self.yields_to.is_some() {
             return self.yields_to;
         }
-        let is_busy = |it: &Unfit| matches!(it, Unfit::Stalled(_)) && work.is_busy;
-        let unfit =
-            env.unfit().filter(|it| !is_busy(it) && !planted(ExtraBug::LogLeaderNeverYields));
-        let successor = unfit.and_then(|it| successor(env, proposer, it, work));
+        let is_busy = |unfit: &Unfit| matches!(unfit, Unfit::Stalled(_)) && work.is_busy;
+        let mut unfit = env.unfit().filter(|unfit| !is_busy(unfit));
+        if planted(ExtraBug::LogLeaderNeverYields) {
+            unfit = None;
+        }
+        let successor = unfit.and_then(|unfit| successor(env, proposer, unfit, work));
         let Some((unfit, successor)) = unfit.zip(successor) else {
             self.leaves_by = None;
             return None;
@@ -110,7 +112,8 @@ fn successor(
     work: Workload,
 ) -> Option<NodeId> {
     let (term, own) = (&proposer.term, proposer.term.member(env.me));
-    let has_room = |it: Member| it.answered > 0 && it.heard.is_some() && !it.is_full;
+    let has_room =
+        |member: Member| member.answered > 0 && member.heard.is_some() && !member.is_full;
     let is_better = |node, member: Member| match unfit {
         Unfit::Stopping => true,
         Unfit::Full => has_room(member),

@@ -34,7 +34,7 @@ use crate::limits::BATCH_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::{
-    Ballot, Done, LogEntry, Phase, Progress, Survivor, VoterStatus,
+    Ballot, Done, FollowerProgress, LogEntry, Phase, Survivor, VoterStatus,
 };
 use crate::time::{Mono, earliest};
 pub(super) use alone::AtOnce;
@@ -94,7 +94,7 @@ impl Leader {
         replica: &mut Replica,
     ) -> Result<(), Resign> {
         if !self.replies.is_empty()
-            && self.newest_entry().is_some_and(|it| it.items.len() > BATCH_KEYS_MAX)
+            && self.newest_entry().is_some_and(|entry| entry.items.len() > BATCH_KEYS_MAX)
         {
             self.requests.large_scripts.stay_busy(env, self.proposer.term.ballot);
         }
@@ -164,14 +164,14 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_>,
         from: NodeId,
-        progress: Progress,
+        progress: FollowerProgress,
         headroom: Option<usize>,
     ) {
         if progress.ballot != self.proposer.term.ballot {
             return;
         }
         self.proposer.time_answer(env.cx, from, progress.serial);
-        self.proposer.term.on_progress((from, env.now()), &progress, headroom);
+        self.proposer.term.on_progress(from, env.now(), &progress, headroom);
         if let RoundState::ReadingMajority(_, read) = &mut self.round
             && progress.status == VoterStatus::Voter
             && let Some(objects) = progress.objects
@@ -189,7 +189,7 @@ impl Leader {
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
-        progress: &Progress,
+        progress: &FollowerProgress,
     ) -> bool {
         let is_late = self.is_idle()
             && self.proposer.deadline(false).is_none()
@@ -199,7 +199,7 @@ impl Leader {
             && progress.clock.is_none();
         if is_late {
             self.proposer.time_answer(cx, from, progress.serial);
-            self.proposer.term.on_progress((from, cx.now.mono), progress, None);
+            self.proposer.term.on_progress(from, cx.now.mono, progress, None);
         }
         is_late
     }

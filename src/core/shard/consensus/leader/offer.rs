@@ -85,12 +85,17 @@ impl Offer {
         if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) {
             let basis = Arc::clone(&self.basis);
             if let Some(id) = self.guard {
-                let it = Abridged { append, basis: Some(basis), omitted: Vec::new() };
-                env.send_after(self.depends_on, node, Body::Guarded(id.number, Box::new(it)));
+                let abridged = Abridged { append, basis: Some(basis), omitted: Vec::new() };
+                env.send_after(self.depends_on, node, Body::Guarded(id.number, Box::new(abridged)));
             } else {
                 env.send_after(self.depends_on, node, Body::Offer(append, basis));
             }
-        } else if append.entry.is_none() || planted(ExtraBug::LeaderVotesFirst) {
+            return;
+        }
+        if planted(ExtraBug::LeaderVotesFirst) {
+            return env.send(node, Body::Append(append));
+        }
+        if append.entry.is_none() {
             env.send(node, Body::Append(append));
         }
     }
@@ -139,8 +144,10 @@ impl Offer {
     /// The empty entry that outranks the offered one.
     pub(super) fn replacement(&self, ballot: Ballot) -> LogEntry {
         let parent = self.parent;
-        let skipped = u64::from(!planted(ExtraBug::SecondAttemptSameBallot));
-        let id = EntryId { ballot, index: parent.id.index + 1 + skipped };
+        let mut id = EntryId { ballot, index: parent.id.index + 2 };
+        if planted(ExtraBug::SecondAttemptSameBallot) {
+            id.index -= 1;
+        }
         let head = Head { id, parent: Some(parent.id), before: parent.last, ..parent };
         let items = vec![recent::item(head.window.newest_ms, &Vec::new())];
         LogEntry { head, items, adds: false }
@@ -163,7 +170,7 @@ impl OfferPolicy {
             && !term.is_short_of_room()
             && !env.has_snapshots()
             && env.cx.table.headroom().is_none()
-            && waiters.iter().all(|it| needs_only_majority(it) && !it.was_withdrawn)
+            && waiters.iter().all(|waiter| needs_only_majority(waiter) && !waiter.was_withdrawn)
             && waiters.iter().any(|waiter| waiter.job.task.is_write())
     }
 

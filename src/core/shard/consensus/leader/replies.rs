@@ -102,8 +102,8 @@ impl Replies {
         let pending =
             self.0.extract_if(.., |round| round.is_offered).flat_map(|round| round.pending);
         pending
-            .filter_map(|it| {
-                Some(Waiter { was_withdrawn: true, ..Waiter::new(it.caller, *it.job?) })
+            .filter_map(|reply| {
+                Some(Waiter { was_withdrawn: true, ..Waiter::new(reply.caller, *reply.job?) })
             })
             .collect()
     }
@@ -111,10 +111,12 @@ impl Replies {
     /// Spares the prepares of an agreed offer their recheck, if the leader's copy `is_unchanged`.
     pub(super) fn skip_rechecks(&mut self, is_unchanged: impl FnOnce() -> bool) {
         let offered = self.0.iter_mut().filter(|round| round.is_offered);
-        let mut prepares =
-            offered.flat_map(|round| &mut round.pending).filter(|it| it.needs_recheck).peekable();
+        let mut prepares = offered
+            .flat_map(|round| &mut round.pending)
+            .filter(|reply| reply.needs_recheck)
+            .peekable();
         if prepares.peek().is_some() && is_unchanged() {
-            prepares.for_each(|it| it.needs_recheck = false);
+            prepares.for_each(|reply| reply.needs_recheck = false);
         }
     }
 
@@ -126,7 +128,7 @@ impl Replies {
 
     pub(super) fn need_only_majority(&self) -> bool {
         let mut pending = self.0.iter().flat_map(|round| &round.pending);
-        pending.all(|it| matches!(it.copies, Copies::Any(..=1)))
+        pending.all(|reply| matches!(reply.copies, Copies::Any(..=1)))
     }
 
     /// Whether a reply waits for replicas to apply the log.
@@ -164,10 +166,12 @@ impl Replies {
     /// Sends the replies that have become safe.
     pub(super) fn release(&mut self, env: &mut Env<'_, '_>, term: &Term, former: &FormerReplicas) {
         for round in &mut self.0 {
+            if planted(Bug::LogBallotNotConfirmed) {
+                round.is_safe |= round.entry.is_none() && !round.is_offered;
+            }
             round.is_safe |= round.entry.is_none()
                 && !round.is_offered
-                && (term.has_quorum(env, |member| member.confirmed >= round.serial)
-                    || planted(Bug::LogBallotNotConfirmed));
+                && term.has_quorum(env, |member| member.confirmed >= round.serial);
             if !round.is_safe {
                 continue;
             }
@@ -181,17 +185,21 @@ impl Replies {
                 && env.has_applied(round.upto);
             let is_readable = |env: &Env<'_, '_>, pending: &PendingReply| {
                 let request = (pending.caller.node, pending.copies);
-                let is_in_sites = quorums.covers_sites(view, term.ballot, request, has_applied)
-                    || planted(ExtraBug::LogReplySkipsSite);
+                let mut is_in_sites = quorums.covers_sites(view, term.ballot, request, has_applied);
+                if planted(ExtraBug::LogReplySkipsSite) {
+                    is_in_sites = true;
+                }
                 pending.copies.number().min(replicas) <= copies
                     && is_in_sites
                     && former.allow_reply(env, request)
             };
             for pending in std::mem::take(&mut round.pending) {
-                if can_reply_early && pending.copies == Copies::Any(1)
-                    || is_readable(env, &pending)
-                    || planted(Bug::LogReplyBeforeApplied)
-                {
+                let mut may_reply = can_reply_early && pending.copies == Copies::Any(1)
+                    || is_readable(env, &pending);
+                if planted(Bug::LogReplyBeforeApplied) {
+                    may_reply = true;
+                }
+                if may_reply {
                     pending.send(env, copies, Seq(0));
                 } else {
                     round.pending.push(pending);
@@ -248,8 +256,8 @@ impl PendingReply {
 }
 
 pub(super) fn take_rechecks(pending: &mut Vec<PendingReply>) -> Vec<Waiter> {
-    let prepares = pending.extract_if(.., |it| it.needs_recheck);
-    prepares.filter_map(|it| Some(Waiter::new(it.caller, *it.job?))).collect()
+    let prepares = pending.extract_if(.., |reply| reply.needs_recheck);
+    prepares.filter_map(|reply| Some(Waiter::new(reply.caller, *reply.job?))).collect()
 }
 
 /// Records in the reply to a write how many replicas have acknowledged the write.

@@ -55,7 +55,9 @@ impl Env<'_, '_> {
             return Fetch::Found(None);
         }
         match self.fetch_page(PageId::ROLLBACK) {
-            Fetch::Found(page) => Fetch::Found(page.and_then(|it| postcard::from_bytes(&it).ok())),
+            Fetch::Found(page) => {
+                Fetch::Found(page.and_then(|bytes| postcard::from_bytes(&bytes).ok()))
+            }
             Fetch::Waiting => Fetch::Waiting,
             Fetch::Corrupt => Fetch::Found(None),
         }
@@ -166,14 +168,15 @@ impl UndoReplay {
         if key.bucket == PAGE_BUCKET {
             return draft.restore(&key, former);
         }
-        let is_torn =
-            |it: &Entry| paged::Head::of(it).is_some_and(|it| Some(it.generation) == generation);
+        let is_torn = |entry: &Entry| {
+            paged::Head::of(entry).is_some_and(|head| Some(head.generation) == generation)
+        };
         self.arrived.extend(generation.filter(|_| !former.as_ref().is_some_and(is_torn)));
         let object = draft.object(&key);
         match object.winner().cloned() {
             Some(winner) if is_torn(&winner) => {
                 self.departed.remove(&key);
-                draft.restore(&key, former.map(|it| Entry { hlc: winner.hlc, ..it }));
+                draft.restore(&key, former.map(|entry| Entry { hlc: winner.hlc, ..entry }));
             }
             // A plain write has replaced the collection since, and stays.
             winner if object.entries.iter().any(is_torn) => draft.restore(&key, winner),

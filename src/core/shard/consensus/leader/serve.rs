@@ -55,7 +55,7 @@ impl Leader {
             state = self.read_majority(env, round, read);
         }
         if let RoundState::Ready(round, check) = state {
-            state = self.evaluate(env, replica, head, (round, check));
+            state = self.evaluate(env, replica, head, round, check);
         }
         self.round = state;
         Ok(!self.round.is_reading())
@@ -67,14 +67,18 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<Option<Head>, Resign> {
-        let Some(head) = self.proposer.entry_in(Phase::Decided).map(|it| it.head) else {
+        let Some(head) = self.proposer.entry_in(Phase::Decided).map(|entry| entry.head) else {
             return Ok(None);
         };
         env.check_trees(head.last);
         if self.advance_rollback(env, replica, &head) || !self.is_round_due(env, replica) {
             return Ok(None);
         }
-        if !env.has_applied(head.last) && !planted(Bug::LogLeadsWithoutCatchUp) {
+        let mut is_behind = !env.has_applied(head.last);
+        if planted(Bug::LogLeadsWithoutCatchUp) {
+            is_behind = false;
+        }
+        if is_behind {
             return Err(step_down(env, replica));
         }
         match self.requests.intents.load(env) {
@@ -208,7 +212,8 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         head: Head,
-        (mut round, check): (Box<Round>, Check),
+        mut round: Box<Round>,
+        check: Check,
     ) -> RoundState {
         let (term, cold_before) = (&self.proposer.term, self.requests.cold_len());
         round.snapshot.mark_unsettled_writes(env);
@@ -220,7 +225,7 @@ impl Leader {
         let large_values = LargeValues::among(env, settled);
         let read = (snapshot, matches!(check, Check::Offer));
         let state = (term.room(env), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, (head, ids), read, state);
+        let mut evaluation = Evaluation::new(env, replica, head, ids, read, state);
         let pending = round.run(env, (&mut evaluation, &check), &mut self.requests, term);
         self.requests.on_pages_written(evaluation.seal_pages(env));
         self.deletions = evaluation.end_requests(env);
@@ -231,7 +236,7 @@ impl Leader {
             evaluation.finish(env, term.id_after(&head), &mut self.requests.intents);
 
         let is_alone = is_alone(env);
-        let decide_alone = |it| self.proposer.decide_alone(env, replica, (head, it), &pending);
+        let decide_alone = |entry| self.proposer.decide_alone(env, replica, head, entry, &pending);
         let is_deferred = matches!(check, Check::Deferred) && entry.is_none();
         if is_deferred || is_alone && entry.as_ref().is_none_or(decide_alone) {
             guard::end(env, &mut round, &check);
@@ -242,7 +247,7 @@ impl Leader {
         match &entry {
             Some(_) if matches!(check, Check::Majority(_)) => {}
             Some(entry) if round.needs_guard => {
-                self.guard_entry(env, replica, &mut round, (&**entry, basis.as_deref()));
+                self.guard_entry(env, replica, &mut round, &**entry, basis.as_deref());
             }
             None if pauses => {}
             Some(_) | None => guard::end(env, &mut round, &check),

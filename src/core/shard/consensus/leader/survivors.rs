@@ -40,11 +40,12 @@ impl Survivors {
     pub(super) fn reconcile(
         &self,
         env: &mut Env<'_, '_>,
-        (ballot, since): (Ballot, Mono),
+        ballot: Ballot,
+        since: Mono,
         is_due: bool,
     ) -> bool {
         let Some(own) = own_report(env) else { return false };
-        let has_pages = own.has_pages || self.0.values().any(|it| it.has_pages);
+        let has_pages = own.has_pages || self.0.values().any(|survivor| survivor.has_pages);
         // A survivor that promised may have crashed since. If the first entry needs its vote, wait
         // for it now, because no later ballot reconciles the survivors.
         if has_pages && !Quorum::majority(env.quorums.current).is_reachable(env.cx.view) {
@@ -84,8 +85,11 @@ impl Survivors {
     /// The replica that should lead instead, if this one would have to roll back further.
     pub(super) fn better_leader(&self, env: &Env<'_, '_>) -> Option<NodeId> {
         let own = (env.owned().undo.whole_position()?, false);
-        let fit = self.0.iter().filter(|(node, it)| !it.is_full && env.cx.view.reaches(**node));
-        let (&node, best) = fit.max_by_key(|(_, it)| it.whole)?;
+        let fit = self
+            .0
+            .iter()
+            .filter(|(node, survivor)| !survivor.is_full && env.cx.view.reaches(**node));
+        let (&node, best) = fit.max_by_key(|(_, survivor)| survivor.whole)?;
         (best.whole > own && node != env.me).then_some(node)
     }
 }

@@ -91,7 +91,10 @@ impl Acceptor {
 
     /// Durably gives up the right to vote, because the stored record may lack earlier promises.
     pub(crate) fn lose(&mut self, env: &mut Env<'_, '_>) {
-        if !self.state.is_lost && !planted(Bug::LogVoteAfterLoss) {
+        if planted(Bug::LogVoteAfterLoss) {
+            return;
+        }
+        if !self.state.is_lost {
             self.state.is_lost = true;
             self.ticket = env.cx.random.random();
             self.store(env);

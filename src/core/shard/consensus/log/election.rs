@@ -103,7 +103,7 @@ impl Election {
         if !is_named && now.ms_since(self.heard) < timeout_ms + delay_ms {
             return false;
         }
-        if is_named || quorums.count(|it| self.supporters.contains(&it)) >= quorums.promises() {
+        if is_named || quorums.count(|node| self.supporters.contains(&node)) >= quorums.promises() {
             self.jitter_ms = draw_jitter_ms(env);
             self.hear(env.me, now);
             return true;

@@ -20,7 +20,7 @@ use crate::shard::consensus::basis;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::recent::RecentResults;
 use crate::shard::protocol::consensus::{
-    Append, Ballot, Basis, Body, EntryId, Head, LogEntry, Phase, Progress, ReadSet, Vote,
+    Append, Ballot, Basis, Body, EntryId, FollowerProgress, Head, LogEntry, Phase, ReadSet, Vote,
     VoterStatus, payload_bytes,
 };
 use crate::shard::replica::partition::undo;
@@ -39,7 +39,7 @@ pub(crate) struct Follower {
     /// The newest entry that was proposed, while it is neither accepted nor applied.
     offered: Option<Vote>,
     /// The check of an offer, while it is under way or if it has failed.
-    check: Option<Check>,
+    check: Option<BasisCheck>,
     /// Decided entries that are not applied yet, oldest first.
     decided: VecDeque<Arc<LogEntry>>,
     /// The newest entry that was queued in `decided`.
@@ -52,7 +52,7 @@ pub(crate) struct Follower {
 
 /// The check of what a leader has read.
 #[derive(Debug)]
-struct Check {
+struct BasisCheck {
     ballot: Ballot,
     basis: Arc<Basis>,
     /// The entry that waits for this check, if the round wrote anything.
@@ -114,19 +114,23 @@ impl Follower {
         });
         let entry = append.entry.take();
         if is_current && (entry.is_some() || basis.is_some()) {
-            let (id, after) = (entry.as_ref().map(|it| it.head.id), append.decided());
-            let is_voted = |(of, it): &Vote| (*of, Some(it.head.id)) == (ballot, id);
+            let (id, after) = (entry.as_ref().map(|entry| entry.head.id), append.decided());
+            let is_voted = |(of, entry): &Vote| (*of, Some(entry.head.id)) == (ballot, id);
             let basis = basis.filter(|_| !acceptor.vote().is_some_and(is_voted));
             // A resent offer goes on where its check has got to.
-            let earlier = self.check.take().filter(|it| {
-                it.ballot == ballot && Some(it.basis.serial) == basis.as_ref().map(|it| it.serial)
+            let earlier = self.check.take().filter(|check| {
+                check.ballot == ballot
+                    && Some(check.basis.serial) == basis.as_ref().map(|basis| basis.serial)
             });
-            let checked = earlier.and_then(|it| it.checked).or(Some(0));
-            self.check = basis.map(|basis| Check { ballot, basis, entry: id, after, checked });
+            let checked = earlier.and_then(|check| check.checked).or(Some(0));
+            self.check = basis.map(|basis| BasisCheck { ballot, basis, entry: id, after, checked });
             self.offered = entry.map(|entry| (ballot, entry));
         }
         let read = append.read.take();
-        if self.latest().is_none_or(|it| (it.ballot, it.serial) <= (ballot, append.serial)) {
+        if self
+            .latest()
+            .is_none_or(|latest| (latest.ballot, latest.serial) <= (ballot, append.serial))
+        {
             if self.latest().is_some_and(|latest| latest.ballot != ballot) {
                 self.read = None;
             }
@@ -200,11 +204,14 @@ impl Follower {
         }
         let newest = env.owned().newest();
         self.advance_entries(env, acceptor);
-        if let Some(latest) = self.latest().filter(|it| it.phase != Phase::Establishing) {
+        if let Some(latest) = self.latest().filter(|latest| latest.phase != Phase::Establishing) {
             env.check_trees(latest.decided());
         }
         // A decided entry that this replica could not accept comes back through anti-entropy.
-        let decided = self.latest().filter(|it| it.phase == Phase::Decided).map(|it| it.head.id);
+        let decided = self
+            .latest()
+            .filter(|latest| latest.phase == Phase::Decided)
+            .map(|latest| latest.head.id);
         self.offered.take_if(|(_, entry)| Some(entry.head.id) == decided);
         let objects = self.advance_read(env);
         let has_changed = objects.is_some() || env.owned().newest() != newest;
@@ -226,10 +233,11 @@ impl Follower {
             self.advance_check(env);
         }
         let may_accept = |(ballot, entry): &mut (Ballot, Arc<LogEntry>)| {
-            is_voter
-                && self.check.is_none()
-                && *ballot >= acceptor.promised()
-                && (env.has_applied(entry.head.before) || planted(Bug::LogAcceptWithGap))
+            let mut has_gap = !env.has_applied(entry.head.before);
+            if planted(Bug::LogAcceptWithGap) {
+                has_gap = false;
+            }
+            is_voter && self.check.is_none() && *ballot >= acceptor.promised() && !has_gap
                 && (has_room(env, entry) || must_accept && fits_reserve(env, entry))
                 // A restarted log begins with recovered writes, which are applied before the vote.
                 && (entry.head.last.seq > 0 || !entry.has_events() || env.apply(entry))
@@ -242,7 +250,7 @@ impl Follower {
     }
 
     fn advance_check(&mut self, env: &mut Env<'_, '_>) {
-        let Some(check) = self.check.as_mut().filter(|it| env.has_applied(it.after)) else {
+        let Some(check) = self.check.as_mut().filter(|check| env.has_applied(check.after)) else {
             return;
         };
         let Some(agrees) =
@@ -309,7 +317,7 @@ impl Follower {
             self.next_catch_up = env.now().plus_ms(CATCH_UP_MS + env.round_trip_ms());
         }
         let vote = acceptor.vote().filter(|(ballot, _)| *ballot == latest.ballot);
-        let progress = Progress {
+        let progress = FollowerProgress {
             ballot: latest.ballot,
             serial: latest.serial,
             status,
@@ -321,7 +329,8 @@ impl Follower {
         };
         let body = match reported_headroom(env) {
             Some(headroom) => {
-                let unapplied = acceptor.vote().filter(|(_, it)| !env.has_applied(it.head.last));
+                let unapplied =
+                    acceptor.vote().filter(|(_, entry)| !env.has_applied(entry.head.last));
                 let promised = unapplied.map_or(0, |(_, entry)| entry.bytes());
                 Body::ProgressWithHeadroom(progress, headroom.saturating_sub(promised))
             }

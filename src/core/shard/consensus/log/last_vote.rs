@@ -97,6 +97,6 @@ fn is_superseded(vote: &Vote, follower: &Follower) -> bool {
             Phase::Decided => Some(latest.head.id),
         };
         latest.head.id != vote.1.head.id
-            && decided.is_some_and(|it| (latest.ballot, it.index) >= rank(vote))
+            && decided.is_some_and(|id| (latest.ballot, id.index) >= rank(vote))
     })
 }

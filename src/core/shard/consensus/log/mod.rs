@@ -126,10 +126,11 @@ impl ConsensusLog {
             replica.acceptor.store(env);
         }
         let tending = env.tend_undo_log().then(|| env.now().plus_ms(POLL_MS));
-        while let Some((from, at, envelope)) =
-            self.inbox.pop_front_if(|(_, at, it)| replica.is_ready_for(env, &mut it.body, *at))
+        while let Some((from, at, envelope)) = self
+            .inbox
+            .pop_front_if(|(_, at, envelope)| replica.is_ready_for(env, &mut envelope.body, *at))
         {
-            replica.on_message(env, &mut self.leader, (from, at), envelope);
+            replica.on_message(env, &mut self.leader, from, at, envelope);
         }
         replica.follower.advance(env, &mut replica.acceptor);
         let has_primary = env.quorums.has_primary;
@@ -237,26 +238,31 @@ impl ConsensusLog {
 
     /// Whether an entry that was proposed or accepted here has unapplied writes to a bucket.
     pub(super) fn writes_to(&self, bucket: BucketId, clock: &PartitionClock) -> bool {
-        let vote = self.replica.as_ref().and_then(|it| it.acceptor.vote()).map(|(_, it)| &**it);
+        let vote = self
+            .replica
+            .as_ref()
+            .and_then(|replica| replica.acceptor.vote())
+            .map(|(_, entry)| &**entry);
         let entries = vote.into_iter().chain(self.leader.as_deref().and_then(Leader::newest_entry));
         let mut items = entries.flat_map(|entry| &entry.items);
         // A vote that is still being read from the disk may have unapplied writes to the bucket.
         self.replica.is_none()
-            || items.any(|it| {
-                it.key.bucket == bucket && !it.dots.iter().all(|&dot| clock.contains(dot))
+            || items.any(|item| {
+                item.key.bucket == bucket && !item.dots.iter().all(|&dot| clock.contains(dot))
             })
     }
 
     /// Whether this replica has lost its vote, or has yet to find out.
     pub(super) fn lacks_vote(&self) -> bool {
-        self.has_lost_data || self.replica.as_ref().is_none_or(|it| it.acceptor.ticket().is_some())
+        self.has_lost_data
+            || self.replica.as_ref().is_none_or(|replica| replica.acceptor.ticket().is_some())
     }
 
     /// Whether this replica has its vote, and knows that the log was handed over in this epoch.
     pub(super) fn is_handed_over(&self, epoch: u64) -> bool {
-        self.replica
-            .as_ref()
-            .is_some_and(|it| it.handed_over == epoch && it.acceptor.ticket().is_none())
+        self.replica.as_ref().is_some_and(|replica| {
+            replica.handed_over == epoch && replica.acceptor.ticket().is_none()
+        })
     }
 
     /// Whether this replica lacks its vote or the fate of its entry, or a ring change waits for the
@@ -271,8 +277,9 @@ impl ConsensusLog {
         let primary = match &self.leader {
             Some(leader) => leader.is_established().then_some(env.me),
             None => replica.election.live_leader(env).filter(|&node| {
-                let is_its =
-                    |it: &Append| it.ballot.node == node && it.phase != Phase::Establishing;
+                let is_its = |append: &Append| {
+                    append.ballot.node == node && append.phase != Phase::Establishing
+                };
                 replica.follower.latest().is_some_and(is_its)
             }),
         };
@@ -330,7 +337,7 @@ impl Replica {
                 owned.locks.guards.end_forgotten();
             }
             let last = self.acceptor.vote().map(|(_, entry)| entry.head.last);
-            let has_open_vote = last.is_some_and(|it| owned.clock().base_of(it.actor) < it.seq);
+            let has_open_vote = last.is_some_and(|dot| owned.clock().base_of(dot.actor) < dot.seq);
             if has_open_vote || env.quorums.has_doubts() {
                 owned.locks.guards.assume_forgotten();
             }
@@ -415,7 +422,8 @@ impl Replica {
         &mut self,
         env: &mut Env<'_, '_>,
         leader: &mut Option<Box<Leader>>,
-        (from, at): (NodeId, Mono),
+        from: NodeId,
+        at: Mono,
         envelope: Box<Envelope>,
     ) {
         let waited_ms =
@@ -442,10 +450,12 @@ impl Replica {
             }
             Body::Append(append) => self.on_append(env, from, append, None),
             Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
-            Body::Abridged(it) => self.on_abridged(env, from, *it, None),
-            Body::Guarded(number, it) => self.on_abridged(env, from, *it, Some(number)),
+            Body::Abridged(abridged) => self.on_abridged(env, from, *abridged, None),
+            Body::Guarded(number, abridged) => self.on_abridged(env, from, *abridged, Some(number)),
             Body::GuardEnded(id) => env.end_guard(id),
-            Body::NeedsValues => leader.iter_mut().for_each(|it| it.on_needs_values(from, at)),
+            Body::NeedsValues => {
+                leader.iter_mut().for_each(|leader| leader.on_needs_values(from, at));
+            }
             Body::Verdict { ballot, serial, agrees } => {
                 if let Some(leader) = leader {
                     leader.on_verdict(ballot, serial, agrees);
@@ -589,19 +599,19 @@ impl Replica {
         &mut self,
         env: &mut Env<'_, '_>,
         from: NodeId,
-        it: Abridged,
+        abridged: Abridged,
         guard: Option<u64>,
     ) {
-        let (append, basis) = if guard.is_some() && it.omitted.is_empty() {
-            (it.append, it.basis)
+        let (append, basis) = if guard.is_some() && abridged.omitted.is_empty() {
+            (abridged.append, abridged.basis)
         } else {
-            unchanged::unpack(env, it)
+            unchanged::unpack(env, abridged)
         };
         if let Some(number) = guard.filter(|_| append.ballot >= self.highest)
             && let Some(owned) = env.cx.partitions.owned_mut(env.partition)
         {
-            let read = append.read.iter().flat_map(|(_, keys)| keys.iter()).map(|it| &it.0);
-            let offered = basis.iter().flat_map(|it| &it.keys).map(|it| &it.key);
+            let read = append.read.iter().flat_map(|(_, keys)| keys.iter()).map(|read| &read.0);
+            let offered = basis.iter().flat_map(|basis| &basis.keys).map(|read| &read.key);
             let index = append.head.id.index + u64::from(append.phase == Phase::Decided);
             owned.guard(GuardId { ballot: append.ballot, number }, index, read.chain(offered));
             self.acceptor.note_guard(env);

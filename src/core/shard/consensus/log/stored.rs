@@ -75,7 +75,7 @@ impl State {
 
     /// Encodes the state as it is stored below feature level 5.
     pub(super) fn to_postcard(&self) -> Object {
-        let bytes = STATE_BYTES_LIKELY + self.vote.as_ref().map_or(0, |(_, it)| it.bytes());
+        let bytes = STATE_BYTES_LIKELY + self.vote.as_ref().map_or(0, |(_, entry)| entry.bytes());
         let payload = postcard::to_extend(self, Vec::with_capacity(bytes))
             .expect("a record can be encoded into memory");
         let entries = vec![Entry::register(POSTCARD_DOT, Hlc(0), payload.into())];

@@ -78,7 +78,7 @@ impl Snapshot {
     }
 
     fn take_step(&mut self, CutQuestion { cut, step }: CutQuestion) -> bool {
-        let Some(member) = self.member().filter(|it| it.cut == cut) else { return false };
+        let Some(member) = self.member().filter(|member| member.cut == cut) else { return false };
         match step {
             CutStep::Align(_) | CutStep::Confirm(_) if planted(ExtraBug::CutNotAligned) => true,
             CutStep::Align(attempt) if attempt > member.attempt => {
@@ -93,9 +93,10 @@ impl Snapshot {
                 member.is_calm && attempt == member.attempt
             }
             CutStep::Barrier | CutStep::Repair => self.position.is_some(),
-            CutStep::Unchanged(bucket) => {
-                self.former.as_ref().is_some_and(|it| it.order.iter().all(|it| it.bucket != bucket))
-            }
+            CutStep::Unchanged(bucket) => self
+                .former
+                .as_ref()
+                .is_some_and(|former| former.order.iter().all(|key| key.bucket != bucket)),
         }
     }
 }

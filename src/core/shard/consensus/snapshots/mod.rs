@@ -82,8 +82,8 @@ impl Snapshots {
 
     /// Opens a snapshot. At the limit it replaces the one that has been idle longest.
     pub(super) fn open(&mut self, partition: PartitionId, id: u64, extent: Extent, now: Mono) {
-        let others = self.open.get(&partition).filter(|it| it.len() == SNAPSHOTS_MAX);
-        if let Some(idle) = others.into_iter().flatten().min_by_key(|it| it.expiry) {
+        let others = self.open.get(&partition).filter(|open| open.len() == SNAPSHOTS_MAX);
+        if let Some(idle) = others.into_iter().flatten().min_by_key(|snapshot| snapshot.expiry) {
             self.close(partition, idle.id);
         }
         let expiry = now.plus_ms(SNAPSHOT_IDLE_MS);
@@ -94,18 +94,20 @@ impl Snapshots {
     }
 
     pub(super) fn close(&mut self, partition: PartitionId, id: u64) {
-        self.drop_if(partition, |it| it.id == id);
+        self.drop_if(partition, |snapshot| snapshot.id == id);
     }
 
     /// What a snapshot that covers `key` has kept. Asking keeps it open.
     pub(super) fn former(
         &mut self,
-        (partition, id): (PartitionId, u64),
+        partition: PartitionId,
+        id: u64,
         key: &Key,
         now: Mono,
     ) -> Result<&Former, Fault> {
         let mut open = self.open.get_mut(&partition).into_iter().flatten();
-        let snapshot = open.find(|it| it.id == id && it.covers(key)).ok_or_else(lost)?;
+        let snapshot =
+            open.find(|snapshot| snapshot.id == id && snapshot.covers(key)).ok_or_else(lost)?;
         snapshot.expiry = now.plus_ms(SNAPSHOT_IDLE_MS);
         snapshot.former.as_ref().ok_or_else(|| {
             aborted(String::from(
@@ -116,7 +118,7 @@ impl Snapshots {
 
     /// Drops the snapshots that have not seen the entry which a new round follows.
     pub(super) fn begin_round(&mut self, partition: PartitionId, after: EntryId) {
-        self.drop_if(partition, |it| it.position.is_none_or(|(_, seen)| seen != after));
+        self.drop_if(partition, |snapshot| snapshot.position.is_none_or(|(_, seen)| seen != after));
     }
 
     /// Keeps what the keys that a round has written held before it.
@@ -147,7 +149,8 @@ impl Snapshots {
     pub(super) fn needs_page(&self, partition: PartitionId, key: &Key) -> bool {
         key.bucket == PAGE_BUCKET
             && self.open.get(&partition).is_some_and(|open| {
-                PageId::decode(&key.bytes).is_some_and(|id| open.iter().any(|it| it.lacks(id)))
+                PageId::decode(&key.bytes)
+                    .is_some_and(|id| open.iter().any(|snapshot| snapshot.lacks(id)))
             })
     }
 
@@ -161,7 +164,7 @@ impl Snapshots {
     ) {
         let id = PageId::decode(&key.bytes).filter(|id| page.is_some() || id.patch().is_none());
         let Some(id) = id else { return };
-        let (dot, payload) = page.map(|it| (it.dot, &it.payload[..])).unwrap_or_default();
+        let (dot, payload) = page.map(|entry| (entry.dot, &entry.payload[..])).unwrap_or_default();
         for snapshot in self.open.get_mut(&partition).into_iter().flatten() {
             if snapshot.lacks(id)
                 && snapshot.position.is_some_and(|(since, _)| dot <= since && since < by)
@@ -178,23 +181,27 @@ impl Snapshots {
     pub(super) fn expire(&mut self, now: Mono) {
         if self.deadline.is_some_and(|deadline| deadline <= now) {
             for partition in self.open.keys().copied().collect::<Vec<_>>() {
-                self.drop_if(partition, |it| it.expiry <= now);
+                self.drop_if(partition, |snapshot| snapshot.expiry <= now);
             }
-            self.deadline = self.open.values().flatten().map(|it| it.expiry).min();
+            self.deadline = self.open.values().flatten().map(|snapshot| snapshot.expiry).min();
         }
     }
 
     /// Fails the largest snapshots until the rest fit.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
-            let largest = self.open.values_mut().flatten().max_by_key(|it| it.bytes());
-            self.bytes -= largest.and_then(|it| it.former.take()).expect("one holds them").bytes;
+            let largest = self.open.values_mut().flatten().max_by_key(|snapshot| snapshot.bytes());
+            self.bytes -=
+                largest.and_then(|snapshot| snapshot.former.take()).expect("one holds them").bytes;
         }
     }
 
     fn drop_if(&mut self, partition: PartitionId, is_over: impl Fn(&Snapshot) -> bool) {
         let Some(open) = self.open.get_mut(&partition) else { return };
-        self.bytes -= open.extract_if(.., |it| is_over(it)).map(|it| it.bytes()).sum::<usize>();
+        self.bytes -= open
+            .extract_if(.., |snapshot| is_over(snapshot))
+            .map(|snapshot| snapshot.bytes())
+            .sum::<usize>();
         if open.is_empty() {
             self.open.remove(&partition);
         }
@@ -213,18 +220,22 @@ impl Snapshot {
 
     fn lacks(&self, id: PageId) -> bool {
         let is_foreign = matches!(self.extent, Extent::Key(_, Some(own)) if own != id.generation);
-        !is_foreign && self.former.as_ref().is_some_and(|it| !it.pages.contains_key(&id))
+        !is_foreign && self.former.as_ref().is_some_and(|former| !former.pages.contains_key(&id))
     }
 
     fn bytes(&self) -> usize {
-        self.former.as_ref().map_or(0, |it| it.bytes)
+        self.former.as_ref().map_or(0, |former| former.bytes)
     }
 }
 
 impl Former {
     /// Keeps the object that a key held before its first change. Returns the bytes that this adds.
     fn keep_object(&mut self, key: &Key, object: &Object) -> usize {
-        if self.objects.contains_key(key) && !planted(ExtraBug::SnapshotKeepsLaterValue) {
+        let mut is_kept = self.objects.contains_key(key);
+        if planted(ExtraBug::SnapshotKeepsLaterValue) {
+            is_kept = false;
+        }
+        if is_kept {
             return 0;
         }
         // Names and values are slices of buffers that may be much longer.
@@ -270,7 +281,7 @@ mod tests {
     }
 
     fn kept(snapshots: &mut Snapshots) -> Result<usize, &'static str> {
-        let former = snapshots.former((PARTITION, 7), &Key::plain("any"), Mono(0));
+        let former = snapshots.former(PARTITION, 7, &Key::plain("any"), Mono(0));
         former.map(|it| it.order.len()).map_err(|fault| fault.code())
     }
 

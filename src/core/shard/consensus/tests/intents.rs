@@ -120,7 +120,7 @@ fn send(world: &mut World, key: &Key, step: Step) -> Ticket {
     world.open.insert(ticket, Open { node: COORDINATOR, request: increment(), due, visible });
     let (unit, mut out) = (&mut world.nodes[COORDINATOR].units[0], Output::default());
     let cx = &mut unit.shard.shared.context(world.now, &mut unit.table, &mut out);
-    submit_step(cx, Origin::Client(ticket), (partition(key), TIMEOUT_MS), step, Copies::Any(1));
+    submit_step(cx, Origin::Client(ticket), partition(key), TIMEOUT_MS, step, Copies::Any(1));
     world.step(COORDINATOR, 0, Input::Tick);
     ticket
 }

@@ -29,7 +29,7 @@ fn outcome(answers: [(usize, Done); 2]) -> Reply {
     let step = Step::new(id, Action::Commit { permit, part: None, others: Vec::new(), result });
     let (unit, mut out) = (&mut world.nodes[2].units[0], Output::default());
     let cx = &mut unit.shard.shared.context(world.now, &mut unit.table, &mut out);
-    submit_step(cx, Origin::Client(ticket), (partition, TIMEOUT_MS), step, Copies::Any(1));
+    submit_step(cx, Origin::Client(ticket), partition, TIMEOUT_MS, step, Copies::Any(1));
     let calls = [0, 1].map(|attempt| cx.operations.call(cx.submitted[0].id, attempt));
     world.step(2, 0, Input::Tick);
     pass(&mut world, 1_200);

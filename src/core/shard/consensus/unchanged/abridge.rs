@@ -29,9 +29,14 @@ impl LargeValues {
     ) -> Self {
         let mut values = Self::default();
         for (key, object) in objects {
-            for it in object.entries.iter().filter(|it| it.payload.len() >= env.page_bytes) {
+            for entry in object.entries.iter().filter(|entry| entry.payload.len() >= env.page_bytes)
+            {
                 if env.cx.view.supports(Capability::SharedPayloads) && !env.quorums.is_single() {
-                    values.0.entry(key.clone()).or_default().push((it.dot, it.payload.clone()));
+                    values
+                        .0
+                        .entry(key.clone())
+                        .or_default()
+                        .push((entry.dot, entry.payload.clone()));
                 }
             }
         }

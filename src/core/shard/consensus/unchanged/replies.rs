@@ -23,8 +23,9 @@ pub(crate) fn cut_values(carrier: &mut Entry, items: &[ReplicaItem], bytes_min: 
     }
     let mut by_length: BTreeMap<usize, BTreeMap<&[u8], usize>> = BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
-        if let Some(it) = item.object.winner().filter(|it| it.payload.len() >= bytes_min) {
-            by_length.entry(it.payload.len()).or_default().insert(&it.payload, index);
+        if let Some(winner) = item.object.winner().filter(|entry| entry.payload.len() >= bytes_min)
+        {
+            by_length.entry(winner.payload.len()).or_default().insert(&winner.payload, index);
         }
     }
     let (mut rest, mut kept, mut cuts) = (&carrier.payload[..], Vec::new(), Cuts::new());

@@ -43,7 +43,11 @@ pub(crate) fn unpack(
     env: &mut Env<'_, '_>,
     Abridged { append, basis, omitted }: Abridged,
 ) -> (Append, Option<Arc<Basis>>) {
-    if omitted.is_empty() || planted(ExtraBug::VoteWithoutValue) {
+    let mut is_complete = omitted.is_empty();
+    if planted(ExtraBug::VoteWithoutValue) {
+        is_complete = true;
+    }
+    if is_complete {
         sometimes!("a replica restored a value that a log entry had omitted");
         return (append, basis);
     }
@@ -61,8 +65,9 @@ fn restore(env: &mut Env<'_, '_>, entry: &mut LogEntry, value: &OmittedValue) ->
         Fetch::Corrupt => return None,
     };
     // A log that has lost a majority of its disks may have given one dot to two values.
-    let is_source =
-        |it: &Entry| it.dot == value.source && crc32c::crc32c(&it.payload) == value.checksum;
+    let is_source = |entry: &Entry| {
+        entry.dot == value.source && crc32c::crc32c(&entry.payload) == value.checksum
+    };
     let source = own.entries.into_iter().find(is_source)?;
     item.object.entries.get_mut(value.sibling)?.payload = source.payload;
     Some(true)

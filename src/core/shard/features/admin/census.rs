@@ -41,12 +41,7 @@ impl Census {
 }
 
 /// Starts a census of a bucket in the layout of an epoch. A `ForwardReply` brings its result.
-pub(crate) fn ask(
-    cx: &mut Context<'_>,
-    call: CallId,
-    (bucket, epoch): (BucketId, u64),
-    left_ms: u32,
-) {
+pub(crate) fn ask(cx: &mut Context<'_>, call: CallId, bucket: BucketId, epoch: u64, left_ms: u32) {
     let notices = vec![Notice::Census { bucket, epoch }];
     let command = Command::Broadcast(Broadcast { scope: Scope::Cluster, notices });
     let request = Box::new(Request { left_ms, ..Request::new(Op::Conditional(Box::new(command))) });
@@ -57,7 +52,8 @@ pub(crate) fn ask(
 pub(crate) fn answer(
     cx: &mut Context<'_>,
     (consensus, evictor, shards): (&mut Consensus, &Evictor, u16),
-    (bucket, epoch): (BucketId, u64),
+    bucket: BucketId,
+    epoch: u64,
 ) -> [i64; 3] {
     let share = if cx.id.0 == 0 { NODE_WEIGHT - i64::from(shards - 1) } else { 1 };
     let has_layout = cx.view.layout().is_some_and(|layout| layout.epoch == epoch);
@@ -66,12 +62,13 @@ pub(crate) fn answer(
     for partition in owned {
         has_entries |= holds::postpones(cx, partition, Keys::Of(bucket));
     }
-    let is_batch = |it: &BatchOp| it.will_write_to(bucket);
+    let is_batch = |batch: &BatchOp| batch.will_write_to(bucket);
     let has_writes =
         has_entries || evictor.is_evicting_from(bucket) || cx.operations.iter().any(is_batch);
     // A deleted convergent counter leaves a record for a while.
     let expired = cx.view.is_convergent(bucket).then_some(&cx.partitions.expiring.expired);
     let hidden = |id| expired.map_or(0, |keys| keys.count(id, bucket));
-    let has_keys = cx.partitions.iter().any(|it| cx.table.count(it.id(), bucket) > hidden(it.id()));
+    let has_keys =
+        cx.partitions.iter().any(|owned| cx.table.count(owned.id(), bucket) > hidden(owned.id()));
     [if has_layout { share } else { 0 }, has_writes.into(), has_keys.into()]
 }

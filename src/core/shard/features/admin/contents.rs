@@ -25,8 +25,8 @@ impl Version {
 /// `all` includes the replica itself. In a tie, both sides differ.
 pub(super) fn has_other_value(mine: &[Version], all: &[&[Version]]) -> bool {
     mine.iter().any(|version| {
-        let copies = all.iter().copied().flatten().filter(|it| it.dot == version.dot);
-        is_outvoted(copies.map(|it| it == version))
+        let copies = all.iter().copied().flatten().filter(|copy| copy.dot == version.dot);
+        is_outvoted(copies.map(|copy| copy == version))
     })
 }
 

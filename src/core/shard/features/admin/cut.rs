@@ -22,7 +22,8 @@ pub(crate) fn asked(request: &Request) -> Option<(CutQuestion, &Broadcast, u32)>
 
 pub(crate) fn begin(
     cx: &mut Context<'_>,
-    (consensus, redis): (&mut Consensus, &mut Redis),
+    consensus: &mut Consensus,
+    redis: &mut Redis,
     origin: Origin,
     (question, broadcast, left_ms): (CutQuestion, &Broadcast, u32),
 ) -> Result<(), Fault> {
@@ -38,5 +39,5 @@ pub(crate) fn begin(
     if matches!(question.step, CutStep::Barrier | CutStep::Repair) {
         names.push(FeedBarrier::report(cx, consensus.snapshots.last_writes(question.cut)));
     }
-    BroadcastOp::begin_with_names(cx, (redis, origin), broadcast, left_ms, &names)
+    BroadcastOp::begin_with_names(cx, redis, origin, broadcast, left_ms, &names)
 }

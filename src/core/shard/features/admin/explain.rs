@@ -36,7 +36,7 @@ pub(crate) fn on_explain(cx: &mut Context<'_>, from: NodeId, message: Message) {
     let holding = match lookup {
         Fetch::Found(stored) => {
             let cause = if stored.is_void() { Cause::Unsaid } else { cx.table.cause(key) };
-            holding(&owned.filled(key.token, stored), cause)
+            holding(&owned.fill_context(key.token, stored), cause)
         }
         Fetch::Corrupt => Holding::Unknown,
         Fetch::Waiting => return cx.park(key.token, Waiting::Peer { from, message }),

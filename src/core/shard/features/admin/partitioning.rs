@@ -125,7 +125,7 @@ impl PartitioningOp {
             Action::Census => {
                 (self.round, self.wait) = (self.round.wrapping_add(1), Wait::Census);
                 let call = cx.operations.call(self.id, self.round.into());
-                census::ask(cx, call, (self.bucket(), self.epoch), left_ms);
+                census::ask(cx, call, self.bucket(), self.epoch, left_ms);
             }
             Action::Propose(step) => self.propose(cx, step, left_ms),
             Action::Propagate => {

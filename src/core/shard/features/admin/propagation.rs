@@ -74,7 +74,7 @@ impl PropagationOp {
         self.asked = layout.roles.keys().filter(|&&node| cx.view.reaches(node)).count();
         self.retry_at = None;
         let call = cx.operations.call(self.id, 0);
-        census::ask(cx, call, (self.bucket, layout.epoch), left_ms);
+        census::ask(cx, call, self.bucket, layout.epoch, left_ms);
         Some(self)
     }
 

@@ -101,7 +101,9 @@ impl Operation for VerifyClocksOp {
             }
             Event::Timer => return self.on_timer(cx),
             Event::ViewChange => {
-                self.partitions.iter_mut().for_each(|it| it.replicas.lose_unreachable(cx.view));
+                self.partitions
+                    .iter_mut()
+                    .for_each(|check| check.replicas.lose_unreachable(cx.view));
             }
             Event::Answer(..) | Event::RingChange => return Some(self),
         }
@@ -203,7 +205,8 @@ impl VerifyClocksOp {
             return Some(self);
         }
         self.set_targets();
-        let is_late = |check: &PartitionCheck| check.standings().any(|it| it.lacks() > 0);
+        let is_late =
+            |check: &PartitionCheck| check.standings().any(|standing| standing.lacks() > 0);
         if self.partitions.iter().any(is_late) {
             return Some(self);
         }
@@ -211,8 +214,8 @@ impl VerifyClocksOp {
     }
 
     fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
-        let report = |it: &PartitionCheck| {
-            compared(cx, (it.partition, it.equal_ms), &it.replicas, it.standings())
+        let report = |check: &PartitionCheck| {
+            compared(cx, check.partition, check.equal_ms, &check.replicas, check.standings())
         };
         let partitions = self.partitions.iter().map(report).collect();
         let reply = Reply::Verified(Verified { partitions, next: self.next });

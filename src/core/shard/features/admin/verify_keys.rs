@@ -58,7 +58,7 @@ pub(crate) struct VerifyKeysOp {
     standings: Vec<Standing>,
     /// Keys that differed, with each replica's report from the recheck.
     suspects: BTreeMap<Key, Vec<Option<Holding>>>,
-    stage: Stage,
+    stage: VerifyStage,
     equal_ms: u64,
     depth: Depth,
     /// Whether the replicas send digests instead of values.
@@ -73,7 +73,7 @@ pub(crate) struct VerifyKeysOp {
 type List = (BTreeMap<Key, Vec<Version>>, Option<Token>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum VerifyStage {
     Listing,
     Settling,
     Asking,
@@ -89,7 +89,7 @@ impl Operation for VerifyKeysOp {
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
         match event {
             Event::Answer(by, Message::PageReply { items, next, refusal, .. })
-                if self.stage == Stage::Listing && self.lists.call_of(by).is_some() =>
+                if self.stage == VerifyStage::Listing && self.lists.call_of(by).is_some() =>
             {
                 if refusal.is_some() {
                     self.standings[by.request_index] = Standing::Rebuilding;
@@ -98,7 +98,7 @@ impl Operation for VerifyKeysOp {
             }
             Event::Answer(by, Message::ExplainReply { holding, .. }) => {
                 let (index, by) = by.in_group(REQUESTS_PER_ITEM);
-                if self.stage == Stage::Asking
+                if self.stage == VerifyStage::Asking
                     && self.lists.call_of(by).is_some()
                     && let Some(answers) = self.suspects.values_mut().nth(index)
                 {
@@ -128,8 +128,10 @@ impl VerifyKeysOp {
         let cursor = from.tokens(units).0;
         let partition = cursor.partition(layout.partitions);
         let next = partition.tokens(layout.partitions).1.0.checked_add(1);
-        let (next, has_digests) =
-            (next.map(|it| Token(it).partition(units)), layout.supports(Capability::VerifyDigests));
+        let (next, has_digests) = (
+            next.map(|token| Token(token).partition(units)),
+            layout.supports(Capability::VerifyDigests),
+        );
         let replica_set = cx.view.replica_set(partition).ok_or_else(|| cx.view.no_cluster())?;
         let mut operation = Box::new(Self {
             id: cx.operations.open(),
@@ -138,7 +140,7 @@ impl VerifyKeysOp {
             standings: vec![Standing::Equal; replica_set.len()],
             lists: Collector::of_all(replica_set.to_vec(), cx.now.mono, deadline),
             suspects: BTreeMap::new(),
-            stage: Stage::Listing,
+            stage: VerifyStage::Listing,
             equal_ms: anti_entropy.equal_ms(cx.view, partition),
             depth,
             has_digests,
@@ -150,7 +152,7 @@ impl VerifyKeysOp {
         if depth == Depth::Contents && replica_set.len() == 1 {
             operation.finish(cx);
         } else {
-            cx.start(operation.id, operation, |it, cx| it.list(cx, cursor));
+            cx.start(operation.id, operation, |operation, cx| operation.list(cx, cursor));
         }
         Ok(())
     }
@@ -181,7 +183,11 @@ impl VerifyKeysOp {
             }
             (key, object.entries.into_iter().map(Version::of).collect())
         };
-        items.into_iter().filter(|(_, it)| !it.entries.is_empty()).map(versions).collect_map()
+        items
+            .into_iter()
+            .filter(|(_, object)| !object.entries.is_empty())
+            .map(versions)
+            .collect_map()
     }
 
     /// A replica that becomes unreachable takes no further part, even if it comes back.
@@ -195,14 +201,16 @@ impl VerifyKeysOp {
 
     /// Sends a request to each replica that takes part, with request indexes from `first` on.
     fn send(&self, cx: &mut Context<'_>, first: usize, message: impl Fn(CallId) -> Message) {
-        for (replica, call) in self.lists.iter().enumerate().filter(|(it, _)| self.counts(*it)) {
+        for (replica, call) in
+            self.lists.iter().enumerate().filter(|(index, _)| self.counts(*index))
+        {
             cx.send(Seq(0), call.node, message(cx.operations.call(self.id, first + replica)));
         }
     }
 
     /// Starts the recheck, or times out silent replicas.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        if self.stage == Stage::Settling && !self.lists.deadline().has_passed(cx.now.mono) {
+        if self.stage == VerifyStage::Settling && !self.lists.deadline().has_passed(cx.now.mono) {
             return self.ask(cx);
         }
         for replica in 0..self.lists.len() {
@@ -212,7 +220,7 @@ impl VerifyKeysOp {
         }
         if self.lists.is_expired(cx.now.mono) {
             // The remaining keys were not compared, so no replica may be reported as equal.
-            self.standings.iter_mut().for_each(|it| *it = Standing::Silent);
+            self.standings.iter_mut().for_each(|standing| *standing = Standing::Silent);
             return self.finish(cx);
         }
         self.advance(cx)
@@ -220,19 +228,19 @@ impl VerifyKeysOp {
 
     fn is_waited_for(&self, replica: usize) -> bool {
         match self.stage {
-            Stage::Listing => self.lists[replica].is_waiting(),
-            Stage::Settling => false,
-            Stage::Asking => self.suspects.values().any(|answers| answers[replica].is_none()),
+            VerifyStage::Listing => self.lists[replica].is_waiting(),
+            VerifyStage::Settling => false,
+            VerifyStage::Asking => self.suspects.values().any(|answers| answers[replica].is_none()),
         }
     }
 
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let mut replicas = 0..self.lists.len();
         let is_open = replicas.any(|replica| self.counts(replica) && self.is_waited_for(replica));
-        if is_open || self.stage == Stage::Settling {
+        if is_open || self.stage == VerifyStage::Settling {
             return Some(self);
         }
-        if self.stage == Stage::Asking {
+        if self.stage == VerifyStage::Asking {
             self.count_differences();
             return self.finish(cx);
         }
@@ -246,7 +254,7 @@ impl VerifyKeysOp {
         if self.depth == Depth::Contents {
             return self.ask(cx);
         }
-        self.stage = Stage::Settling;
+        self.stage = VerifyStage::Settling;
         self.lists.wait(cx, Patience::Fixed(SETTLING_MS));
         Some(self)
     }
@@ -254,7 +262,7 @@ impl VerifyKeysOp {
     /// Records the differing keys of this range. Returns the start of the next range.
     fn find_suspects(&mut self, unix_ms: u64) -> Option<Token> {
         let counted = self.lists.iter().enumerate().filter(|(replica, _)| self.counts(*replica));
-        let lists: Vec<_> = counted.filter_map(|(at, it)| Some((at, it.answer()?))).collect();
+        let lists: Vec<_> = counted.filter_map(|(at, call)| Some((at, call.answer()?))).collect();
         let next = lists.iter().filter_map(|(_, (_, next))| *next).min();
         let may_stop = self.depth == Depth::Contents && self.listings >= LISTINGS_MAX;
         let stop = next.map(Token::slot).filter(|&slot| may_stop && slot > self.cursor.slot());
@@ -270,7 +278,7 @@ impl VerifyKeysOp {
                 continue;
             }
             // Replicas remove an expired value at different times, and without a write.
-            let expires = |it: &Version| has_expired(it.expiry_ms, unix_ms + SETTLING_MS);
+            let expires = |version: &Version| has_expired(version.expiry_ms, unix_ms + SETTLING_MS);
             let mut is_counted =
                 self.depth == Depth::Contents && held.iter().copied().flatten().any(expires);
             for ((replica, _), mine) in lists.iter().zip(&held) {
@@ -289,7 +297,7 @@ impl VerifyKeysOp {
     }
 
     fn ask(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        self.stage = Stage::Asking;
+        self.stage = VerifyStage::Asking;
         self.lists.wait(cx, Patience::Fixed(TIMEOUT_MS.into()));
         for (index, key) in self.suspects.keys().enumerate() {
             let ask = |call| Message::Explain { call, partition: self.partition, key: key.clone() };
@@ -312,7 +320,7 @@ impl VerifyKeysOp {
                 }
             }
         }
-        let is_equal = self.standings.iter().all(|it| *it == Standing::Equal);
+        let is_equal = self.standings.iter().all(|standing| *standing == Standing::Equal);
         if is_equal && self.depth == Depth::Keys && self.suspects.len() >= SUSPECTS_MAX {
             // More keys may differ, and those were not rechecked.
             self.standings.fill(Standing::Silent);
@@ -321,7 +329,7 @@ impl VerifyKeysOp {
 
     fn finish(&self, cx: &mut Context<'_>) -> Next<Self> {
         let standings = self.standings.iter().copied();
-        let compared = compared(cx, (self.partition, self.equal_ms), &self.lists, standings);
+        let compared = compared(cx, self.partition, self.equal_ms, &self.lists, standings);
         let reply = Reply::Verified(Verified { partitions: vec![compared], next: self.next });
         cx.finish(self.origin, reply)
     }
@@ -330,7 +338,8 @@ impl VerifyKeysOp {
 /// The report on a partition, whose replicas were last known to be equal at `equal_ms`.
 pub(super) fn compared<A>(
     cx: &Context<'_>,
-    (partition, equal_ms): (PartitionId, u64),
+    partition: PartitionId,
+    equal_ms: u64,
     replicas: &Collector<A>,
     standings: impl Iterator<Item = Standing>,
 ) -> Compared {

@@ -65,18 +65,21 @@ impl FeedBarrier {
     pub(crate) const REPORT_TAG: u8 = 0;
 
     pub(crate) fn report(cx: &Context<'_>, cut: Vec<(PartitionId, Dot)>) -> Bytes {
-        let served =
-            cx.partitions.iter().filter(|it| it.may(Duty::ServeFeed) && cx.view.serves(it.id()));
-        let clocks =
-            served.map(|it| (it.id(), cx.view.replicas(it.id()).len(), it.clock().clone()));
+        let served = cx
+            .partitions
+            .iter()
+            .filter(|owned| owned.may(Duty::ServeFeed) && cx.view.serves(owned.id()));
+        let clocks = served
+            .map(|owned| (owned.id(), cx.view.replicas(owned.id()).len(), owned.clock().clone()));
         let has_cut = cut.iter().all(|&(id, last)| {
-            last.seq == 0 || cx.partitions.owned(id).is_some_and(|it| it.clock().contains(last))
+            last.seq == 0
+                || cx.partitions.owned(id).is_some_and(|owned| owned.clock().contains(last))
         });
-        let listed = cx.view.layout().map(|it| it.buckets.by_name()).unwrap_or_default();
+        let listed = cx.view.layout().map(|layout| layout.buckets.by_name()).unwrap_or_default();
         let names = listed.keys().map(String::as_str).chain([FUNCTIONS_BUCKET]);
         let mut empty: Vec<BucketId> = names.map(BucketId::named).chain(*databases()).collect();
         empty.retain(|&bucket| {
-            has_cut && cx.partitions.iter().all(|it| cx.table.count(it.id(), bucket) == 0)
+            has_cut && cx.partitions.iter().all(|owned| cx.table.count(owned.id(), bucket) == 0)
         });
         let is_stalled = cx.is(Condition::Stalled);
         Report { node: cx.view.me(), clocks: clocks.collect(), cut, empty, is_stalled }.encode()
@@ -88,9 +91,12 @@ impl FeedBarrier {
             return;
         }
         let view = cx.view;
-        let served =
-            cx.partitions.iter().filter(|it| it.may(Duty::ServeFeed) && view.serves(it.id()));
-        let clocks: Vec<_> = served.map(|it| (it.id(), it.newest(), it.clock().clone())).collect();
+        let served = cx
+            .partitions
+            .iter()
+            .filter(|owned| owned.may(Duty::ServeFeed) && view.serves(owned.id()));
+        let clocks: Vec<_> =
+            served.map(|owned| (owned.id(), owned.newest(), owned.clock().clone())).collect();
         for (id, depends_on, clock) in clocks {
             for node in view.holders(id) {
                 if !view.is_me(node) && view.reaches(node) {
@@ -129,7 +135,7 @@ impl FeedBarrier {
 
     /// Whether a majority of the replicas has reported for each of the ring's `partitions`.
     pub fn is_complete(&self, partitions: u16) -> bool {
-        let has_majority = |it: &Required| 2 * it.all.reports > it.replicas;
+        let has_majority = |required: &Required| 2 * required.all.reports > required.replicas;
         (0..partitions).all(|id| self.partitions.get(&PartitionId(id)).is_some_and(has_majority))
     }
 
@@ -141,7 +147,7 @@ impl FeedBarrier {
         (first..=u16::MAX).zip(positions).all(|(id, position)| {
             let required = self.partitions.get(&PartitionId(id));
             position.scan.is_none()
-                && required.is_some_and(|it| position.reported.includes(it.events()))
+                && required.is_some_and(|required| position.reported.includes(required.events()))
         })
     }
 }

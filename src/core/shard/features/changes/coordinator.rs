@@ -24,7 +24,7 @@ use crate::marks::sometimes;
 use crate::shard::calls::{
     Context, Event, Next, Operation, OperationId, Operations, Patience, Responder, order,
 };
-use crate::shard::protocol::changes::{Envelope, Poll, Position, Progress, Refusal, Start};
+use crate::shard::protocol::changes::{Envelope, FeedProgress, Poll, Position, Refusal, Start};
 use crate::shard::protocol::{Message, Origin, Seq, Ticket, unavailable};
 use crate::time::Mono;
 
@@ -72,7 +72,7 @@ struct Lane {
     /// Whether the lane has asked for a reset in this round.
     is_resetting: bool,
     /// The answer that the lane has accepted, and whether that answer follows a reset.
-    progress: Option<(Progress, bool)>,
+    progress: Option<(FeedProgress, bool)>,
 }
 
 impl Operation for ChangesOp {
@@ -119,15 +119,18 @@ impl ChangesOp {
         let mut summary = bytes.as_deref().and_then(Summary::decode);
         let cursor = bytes.filter(|_| summary.is_none());
         let mut cursor =
-            cursor.map(|it| Cursor::decode(&it, cluster, &request.filter)).transpose()?;
+            cursor.map(|bytes| Cursor::decode(&bytes, cluster, &request.filter)).transpose()?;
         let first = u16::try_from(used.start).expect("the ring has at most 16,384 partitions");
         let feed = feed_tag(cluster, &request.filter);
         let own = (feed, first, used.len());
-        let is_other =
-            |it: &mut Cursor| (it.feed.unwrap_or(feed), it.first, it.positions.len()) != own;
+        let is_other = |cursor: &mut Cursor| {
+            (cursor.feed.unwrap_or(feed), cursor.first, cursor.positions.len()) != own
+        };
         let has_moved = cursor.take_if(is_other).is_some()
-            || summary.take_if(|it| (it.feed, it.first, it.partitions) != own).is_some();
-        let idle_ms = cursor.as_ref().and_then(|it| it.idle_ms(cx.now.unix_ms));
+            || summary
+                .take_if(|summary| (summary.feed, summary.first, summary.partitions) != own)
+                .is_some();
+        let idle_ms = cursor.as_ref().and_then(|cursor| cursor.idle_ms(cx.now.unix_ms));
         let Cursor { positions, stalled_ms, .. } = cursor.unwrap_or_default();
         let mut positions = positions.into_iter();
         let lanes = used.map(|_| Lane { position: positions.next(), ..Lane::default() }).collect();
@@ -151,7 +154,7 @@ impl ChangesOp {
             next_ask: now,
             is_woken: false,
         });
-        cx.start(id, operation, |it, cx| it.advance(cx, journal));
+        cx.start(id, operation, |operation, cx| operation.advance(cx, journal));
         Ok(())
     }
 
@@ -306,7 +309,7 @@ impl ChangesOp {
         let current: Vec<Position> = answers.map(|(progress, _)| progress.position).collect();
         for (lane, (position, is_reset)) in self.lanes.iter_mut().zip(summary.resume(&current)) {
             lane.progress =
-                Some((Progress { items: Vec::new(), position, has_more: true }, is_reset));
+                Some((FeedProgress { items: Vec::new(), position, has_more: true }, is_reset));
         }
     }
 
@@ -357,7 +360,7 @@ impl ChangesOp {
 }
 
 impl Lane {
-    fn on_outcome(&mut self, from: NodeId, outcome: Result<Progress, Refusal>, is_reset: bool) {
+    fn on_outcome(&mut self, from: NodeId, outcome: Result<FeedProgress, Refusal>, is_reset: bool) {
         if let Ok(progress) = outcome {
             self.progress.get_or_insert((progress, is_reset));
         } else if is_reset == self.is_resetting
@@ -394,7 +397,9 @@ impl Lane {
         }
         let refused = |how: Refusal| {
             let refusals = self.asked.iter().filter(|(node, _)| cx.view.reaches(*node));
-            refusals.filter(move |(_, it)| it.as_ref() == Some(&how)).map(|(node, _)| *node)
+            refusals
+                .filter(move |(_, refusal)| refusal.as_ref() == Some(&how))
+                .map(|(node, _)| *node)
         };
         let node = refused(Refusal::Forgotten).chain(refused(Refusal::Behind)).next()?;
         self.asked.clear();
@@ -432,6 +437,6 @@ fn slot_ranges(numbers: &BTreeSet<u16>, partitions: u16) -> Vec<(u16, u16)> {
 
 /// Makes the requests with these tickets reply after their next round.
 pub(crate) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
-    let is_listed = |it: &ChangesOp| tickets.contains(&it.ticket);
-    operations.update(is_listed, |it| it.waits_until = it.began);
+    let is_listed = |operation: &ChangesOp| tickets.contains(&operation.ticket);
+    operations.update(is_listed, |operation| operation.waits_until = operation.began);
 }

@@ -83,7 +83,7 @@ impl Cursor {
         filter: &KeyFilter,
     ) -> Result<Self, Fault> {
         let body =
-            bytes.split_last_chunk().filter(|(it, end)| digest(cluster, filter, it) == **end);
+            bytes.split_last_chunk().filter(|(body, end)| digest(cluster, filter, body) == **end);
         body.and_then(|_| Self::decode_unverified(bytes)).ok_or_else(|| {
             let text = "it is damaged, or belongs to another cluster, bucket or prefix; start \
                         again without a cursor";
@@ -110,7 +110,7 @@ pub(super) fn feed_tag(cluster: ClusterId, filter: &KeyFilter) -> u64 {
     let prefixes = if filter.matches(*bucket, prefix) {
         BTreeSet::from([prefix])
     } else {
-        allowed.iter().filter(|it| it.starts_with(prefix)).collect()
+        allowed.iter().filter(|allowed| allowed.starts_with(prefix)).collect()
     };
     let mut tag = Fingerprint::default();
     tag.add(&cluster.0);
@@ -262,12 +262,12 @@ impl Reader<'_> {
     fn clock(&mut self) -> Option<PartitionClock> {
         let (mut clock, mut last) = (PartitionClock::new(), None);
         let shared = if self.format == Format::SharedActors { Some(self.columns()?) } else { None };
-        let count = shared.as_ref().map(|it| it.len() as u64).or_else(|| self.number())?;
+        let count = shared.as_ref().map(|actors| actors.len() as u64).or_else(|| self.number())?;
         let mut shared = shared.into_iter().flatten();
         for _ in 0..count {
             let column = shared.next().or_else(|| self.column());
             let Column { actor, is_retirement, has_gaps } =
-                column.filter(|it| Some(it.actor) > last)?;
+                column.filter(|column| Some(column.actor) > last)?;
             let events = self.at_most(EVENT_MAX)?;
             let base = if is_retirement { Dot::retirement(actor, events).seq } else { events };
             let words = if has_gaps { self.number()? } else { 0 };

@@ -47,7 +47,8 @@ pub use summary::{resetting_cursor, summarize_cursor};
 /// Handles a message that answers no call.
 pub(crate) fn on_message(
     cx: &mut Context<'_>,
-    (journal, anti_entropy): (&mut Journal, &mut AntiEntropy),
+    journal: &mut Journal,
+    anti_entropy: &mut AntiEntropy,
     from: NodeId,
     message: ChangesMessage,
 ) {

@@ -18,7 +18,7 @@ use crate::limits::{CHANGES_BYTES_MAX, EXPIRED_KEPT_MS};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::changes::{
-    Bookmark, Envelope, Poll, Position, Progress, Refusal, Start,
+    Bookmark, Envelope, FeedProgress, Poll, Position, Refusal, Start,
 };
 use crate::shard::protocol::{Message, PageOf, ReadAnswer, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
@@ -46,7 +46,7 @@ pub(crate) struct PollOp {
     deadline: Deadline,
     /// The partitions that the poll serves, and the answers for the others.
     served: BTreeMap<PartitionId, Served>,
-    declined: Vec<(PartitionId, Result<Progress, Refusal>)>,
+    declined: Vec<(PartitionId, Result<FeedProgress, Refusal>)>,
     /// The end of the journal when the poll began.
     end: Bookmark,
     /// The entries that the poll has examined.
@@ -80,11 +80,11 @@ struct Changed {
     offset: u64,
     partition: PartitionId,
     key: Key,
-    state: State,
+    state: KeyState,
 }
 
 #[derive(Debug)]
-enum State {
+enum KeyState {
     Unread,
     Read(Object),
     /// The key's record is corrupt, and no replica has another copy.
@@ -133,7 +133,7 @@ impl PollOp {
         let (mut served, mut declined) = (BTreeMap::new(), Vec::new());
         for (id, start) in std::mem::take(&mut poll.partitions) {
             match Served::admit(cx, entries, end, id, start) {
-                Ok(it) => drop(served.insert(id, it)),
+                Ok(partition) => drop(served.insert(id, partition)),
                 Err(refusal) => declined.push((id, Err(refusal))),
             }
         }
@@ -155,18 +155,18 @@ impl PollOp {
             poll,
         });
         operation.select(entries);
-        cx.start(operation.id, operation, |it, cx| it.advance(cx, journal));
+        cx.start(operation.id, operation, |operation, cx| operation.advance(cx, journal));
     }
 
     /// Lists the keys to report.
     fn select(&mut self, journal: &Entries) {
-        let first = self.served.values().map(|it| it.offset.unwrap_or(0)).min();
+        let first = self.served.values().map(|served| served.offset.unwrap_or(0)).min();
         self.examined.start = first.unwrap_or(self.end.offset);
         let mut listed = BTreeSet::new();
         for (count, (offset, change)) in journal.since(self.examined.start).enumerate() {
             let partition = change.partition;
             let is_news = change.matches(&self.poll.filter)
-                && self.served.get(&partition).is_some_and(|it| it.is_news(offset, change));
+                && self.served.get(&partition).is_some_and(|served| served.is_news(offset, change));
             let key = is_news.then(|| change.key()).filter(|key| !listed.contains(key));
             if count == EXAMINED_MAX || key.is_some() && self.room == 0 {
                 self.examined.end = offset;
@@ -174,7 +174,7 @@ impl PollOp {
             }
             if let Some(key) = key {
                 listed.insert(key.clone());
-                self.changed.push(Changed { offset, partition, key, state: State::Unread });
+                self.changed.push(Changed { offset, partition, key, state: KeyState::Unread });
                 self.room -= 1;
             }
         }
@@ -224,7 +224,7 @@ impl PollOp {
                 || cx.partitions.unclaimed.contains(&key.token);
             match answer {
                 ReadAnswer::Object(object) => self.on_object(index, object),
-                ReadAnswer::Unknown(_) if is_beyond_repair => *state = State::Lost,
+                ReadAnswer::Unknown(_) if is_beyond_repair => *state = KeyState::Lost,
                 ReadAnswer::Unknown(_) | ReadAnswer::Digest(_) | ReadAnswer::Refused(_) => {
                     let id = *partition;
                     self.decline(id);
@@ -252,7 +252,7 @@ impl PollOp {
 
     fn on_object(&mut self, index: usize, object: Object) {
         self.bytes += bytes(&self.changed[index].key, &object);
-        self.changed[index].state = State::Read(object);
+        self.changed[index].state = KeyState::Read(object);
     }
 
     /// Asks for as many snapshot pages as are likely to fit.
@@ -298,10 +298,12 @@ impl PollOp {
     }
 
     fn finish(mut self, cx: &mut Context<'_>, journal: &mut Journal) {
-        let is_unread = |it: &&Changed| {
-            matches!(it.state, State::Unread) && self.served.contains_key(&it.partition)
+        let is_unread = |changed: &&Changed| {
+            matches!(changed.state, KeyState::Unread)
+                && self.served.contains_key(&changed.partition)
         };
-        let cut = self.changed.iter().find(is_unread).map_or(self.examined.end, |it| it.offset);
+        let cut =
+            self.changed.iter().find(is_unread).map_or(self.examined.end, |changed| changed.offset);
         let Some(entries) = journal.active.as_deref() else { return };
         let has_more = cut < self.end.offset;
         sometimes!("a poll of the change feed stopped within the journal", has_more);
@@ -312,15 +314,17 @@ impl PollOp {
             }
         }
         let mut objects: BTreeMap<PartitionId, Vec<(Key, Object)>> = BTreeMap::new();
-        for changed in self.changed.into_iter().take_while(|it| it.offset < cut) {
-            if let State::Read(object) = changed.state {
+        for changed in self.changed.into_iter().take_while(|changed| changed.offset < cut) {
+            if let KeyState::Read(object) = changed.state {
                 objects.entry(changed.partition).or_default().push((changed.key, object));
             }
         }
         let (mut outcomes, mut depends_on) = (self.declined, Seq(0));
         for (id, mut served) in self.served {
-            let Some(owned) =
-                cx.partitions.able_to(Duty::ServeFeed, id).filter(|it| it.since == served.since)
+            let Some(owned) = cx
+                .partitions
+                .able_to(Duty::ServeFeed, id)
+                .filter(|owned| owned.since == served.since)
             else {
                 outcomes.push((id, Err(Refusal::NotServed)));
                 continue;
@@ -334,9 +338,9 @@ impl PollOp {
                 // A faster clock may have settled the time at which these values will expire.
                 position.bookmark.settled_ms = position.bookmark.settled_ms.min(cx.now.unix_ms);
             }
-            let items = objects.into_iter().map(|it| item(cx, journal, id, it)).collect();
+            let items = objects.into_iter().map(|object| item(cx, journal, id, object)).collect();
             let has_more = has_more || position.scan.is_some();
-            outcomes.push((id, Ok(Progress { items, position, has_more })));
+            outcomes.push((id, Ok(FeedProgress { items, position, has_more })));
         }
         let Poll { call, filter, waits, .. } = self.poll;
         if let Some(journal) = journal.active.as_deref_mut()
@@ -363,7 +367,7 @@ impl Served {
         let owned = cx
             .partitions
             .able_to(Duty::ServeFeed, id)
-            .filter(|it| cx.view.serves(id) && !is_sick(cx, it));
+            .filter(|owned| cx.view.serves(id) && !is_sick(cx, owned));
         let owned = owned.ok_or(Refusal::NotServed)?;
         let clock = owned.clock().clone();
         let position = match start {

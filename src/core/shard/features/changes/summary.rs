@@ -56,7 +56,11 @@ impl Summary {
             feed: cursor.feed.unwrap_or(0),
             first: cursor.first,
             partitions: positions.len(),
-            settled_ms: positions.iter().map(|it| it.bookmark.settled_ms).min().unwrap_or(0),
+            settled_ms: positions
+                .iter()
+                .map(|position| position.bookmark.settled_ms)
+                .min()
+                .unwrap_or(0),
             ..Self::default()
         };
         let mut indexes = BTreeMap::new();
@@ -119,7 +123,8 @@ impl Summary {
             rest = rest.get(length..)?;
             Some(number)
         };
-        let count = |number: u64| u16::try_from(number).ok().filter(|&it| it <= PARTITIONS_MAX);
+        let count =
+            |number: u64| u16::try_from(number).ok().filter(|&count| count <= PARTITIONS_MAX);
         let (feed, first, partitions) = (next()?, count(next()?)?, count(next()?)?.into());
         let mut summary = Self { feed, first, partitions, settled_ms: next()?, ..Self::default() };
         let journals = usize::from(count(next()?)?);

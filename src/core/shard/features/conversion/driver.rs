@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use super::tasks::{Batch, PagedCopy, Task};
 use super::{missing_member, sick_member};
-use crate::api::conversion::{ConversionStep, Progress, Stage};
+use crate::api::conversion::{ConversionProgress, ConversionStep, Stage};
 use crate::api::search::Definition;
 use crate::api::{Consistency, Fault, Op, Page, PlacedBucket, Reply, Request, Variation};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Token};
@@ -46,8 +46,8 @@ pub(crate) struct ConversionOp {
     target: PlacedBucket,
     stage: Stage,
     epoch: u64,
-    state: State,
-    progress: Progress,
+    state: DriverState,
+    progress: ConversionProgress,
     /// While cleaning, the keys that were deleted before this pass. The last pass finds none.
     deleted_before: Option<u64>,
     batch_keys: u32,
@@ -61,7 +61,7 @@ pub(crate) struct ConversionOp {
 }
 
 #[derive(Debug)]
-enum State {
+enum DriverState {
     Paused,
     /// A write may move between two shards during a census, so two in a row must find none.
     Counting {
@@ -79,14 +79,14 @@ struct Writes {
     /// By request index.
     running: BTreeMap<usize, Option<PagedCopy>>,
     /// The progress once all have succeeded.
-    next: Progress,
+    next: ConversionProgress,
 }
 
 /// Takes up the conversions that this shard should drive and does not.
 pub(crate) fn on_view(cx: &mut Context<'_>, page_bytes: Option<usize>) {
     let Some(layout) = cx.view.layout().filter(|_| cx.id.0 == 0) else { return };
     for (&bucket, conversion) in &layout.extension.conversions {
-        let drives = |it: &ConversionOp| it.target.id() == bucket;
+        let drives = |operation: &ConversionOp| operation.target.id() == bucket;
         if conversion.stage == Stage::Done
             || !is_driver(cx.view)
             || cx.operations.iter().any(drives)
@@ -98,7 +98,7 @@ pub(crate) fn on_view(cx: &mut Context<'_>, page_bytes: Option<usize>) {
             target: PlacedBucket::new(bucket, conversion.to_single_partition),
             stage: conversion.stage,
             epoch: conversion.epoch,
-            state: State::Paused,
+            state: DriverState::Paused,
             progress: conversion.progress.clone(),
             deleted_before: None,
             batch_keys: KEYS_MIN,
@@ -113,7 +113,7 @@ pub(crate) fn on_view(cx: &mut Context<'_>, page_bytes: Option<usize>) {
 }
 
 fn is_driver(view: &ShardView) -> bool {
-    view.layout().and_then(|it| it.roles.keys().copied().find(|&node| view.reaches(node)))
+    view.layout().and_then(|layout| layout.roles.keys().copied().find(|&node| view.reaches(node)))
         == view.me()
 }
 
@@ -140,30 +140,32 @@ impl Operation for ConversionOp {
 impl ConversionOp {
     fn is_current(&self, view: &ShardView) -> bool {
         let conversion = view.layout().and_then(|layout| layout.conversion(self.target.id()));
-        is_driver(view) && conversion.is_some_and(|it| it.epoch == self.epoch)
+        is_driver(view) && conversion.is_some_and(|conversion| conversion.epoch == self.epoch)
     }
 
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) {
-        let next = match std::mem::replace(&mut self.state, State::Paused) {
-            State::Paused => self.count(cx, false),
-            State::Proposing(step) => Ok(State::Proposing(step)),
-            State::Counting { .. } | State::Scanning(_) | State::Writing(_) => Err(Fault::TimedOut),
+        let next = match std::mem::replace(&mut self.state, DriverState::Paused) {
+            DriverState::Paused => self.count(cx, false),
+            DriverState::Proposing(step) => Ok(DriverState::Proposing(step)),
+            DriverState::Counting { .. } | DriverState::Scanning(_) | DriverState::Writing(_) => {
+                Err(Fault::TimedOut)
+            }
         };
         self.enter(cx, next);
     }
 
     fn on_reply(mut self: Box<Self>, cx: &mut Context<'_>, index: usize, reply: Reply) {
-        let next = match (std::mem::replace(&mut self.state, State::Paused), reply) {
-            (State::Writing(_), Reply::Fault(fault)) if missing_member(cx.view).is_none() => {
+        let next = match (std::mem::replace(&mut self.state, DriverState::Paused), reply) {
+            (DriverState::Writing(_), Reply::Fault(fault)) if missing_member(cx.view).is_none() => {
                 self.write_timeout_ms = WRITE_TIMEOUT_MS_MAX.min(2 * self.write_timeout_ms);
                 Err(fault)
             }
             (_, Reply::Fault(fault)) => Err(fault),
-            (State::Counting { is_second }, reply) => {
+            (DriverState::Counting { is_second }, reply) => {
                 self.on_census(cx, Census::in_reply(&reply), is_second)
             }
-            (State::Scanning(batch), Reply::Page(page)) => self.on_page(cx, batch, page),
-            (State::Writing(mut writes), reply) => {
+            (DriverState::Scanning(batch), Reply::Page(page)) => self.on_page(cx, batch, page),
+            (DriverState::Writing(mut writes), reply) => {
                 let copy = writes.running.remove(&index).flatten();
                 writes.queued.extend(copy.and_then(|copy| copy.after(reply, self.epoch)));
                 self.write(cx, writes)
@@ -173,13 +175,13 @@ impl ConversionOp {
         self.enter(cx, next);
     }
 
-    fn enter(mut self: Box<Self>, cx: &mut Context<'_>, next: Result<State, Fault>) {
+    fn enter(mut self: Box<Self>, cx: &mut Context<'_>, next: Result<DriverState, Fault>) {
         let now = cx.now.mono;
-        let is_writing = matches!(next, Ok(State::Writing(_)));
+        let is_writing = matches!(next, Ok(DriverState::Writing(_)));
         let timeout_ms = if is_writing { self.write_timeout_ms } else { TIMEOUT_MS };
         self.wake = now.plus_ms(u64::from(timeout_ms) + PAUSE_MS_MAX);
         self.state = next.unwrap_or_else(|fault| self.on_failure(cx, &fault));
-        if let State::Proposing(step) = &self.state {
+        if let DriverState::Proposing(step) = &self.state {
             propose(cx, self.target.id(), step.clone());
         } else if now >= self.next_checkpoint {
             self.next_checkpoint = now.plus_ms(CHECKPOINT_MS);
@@ -190,7 +192,7 @@ impl ConversionOp {
         cx.wait(self.id, Some(self));
     }
 
-    fn on_failure(&mut self, cx: &mut Context<'_>, fault: &Fault) -> State {
+    fn on_failure(&mut self, cx: &mut Context<'_>, fault: &Fault) -> DriverState {
         let now = cx.now.mono;
         sometimes!("a conversion was interrupted amid its keys", self.progress.keys > 0);
         let failing_ms = now.ms_since(*self.failing_since.get_or_insert(now));
@@ -208,19 +210,22 @@ impl ConversionOp {
             if self.stage != Stage::Cleaning
                 && matches!(fault, Fault::DiskFull | Fault::OutOfMemory | Fault::Damaged { .. })
             {
-                return State::Proposing(ConversionStep::Cancel { epoch: Some(self.epoch), why });
+                return DriverState::Proposing(ConversionStep::Cancel {
+                    epoch: Some(self.epoch),
+                    why,
+                });
             }
             self.progress.obstacle = Some(why);
         }
         self.wake = now.plus_ms(failing_ms.clamp(RETRY_MS, PAUSE_MS_MAX));
-        State::Paused
+        DriverState::Paused
     }
 
-    fn count(&mut self, cx: &mut Context<'_>, is_second: bool) -> Result<State, Fault> {
+    fn count(&mut self, cx: &mut Context<'_>, is_second: bool) -> Result<DriverState, Fault> {
         self.id = cx.operations.open();
         let (call, epoch) = (cx.operations.call(self.id, 0), cx.view.require_layout()?.epoch);
-        census::ask(cx, call, (self.target.id(), epoch), TIMEOUT_MS);
-        Ok(State::Counting { is_second })
+        census::ask(cx, call, self.target.id(), epoch, TIMEOUT_MS);
+        Ok(DriverState::Counting { is_second })
     }
 
     fn on_census(
@@ -228,11 +233,11 @@ impl ConversionOp {
         cx: &mut Context<'_>,
         census: Census,
         is_second: bool,
-    ) -> Result<State, Fault> {
+    ) -> Result<DriverState, Fault> {
         let Census { confirmed, has_writes, has_keys: is_full } = census;
         if is_full
             && self.stage != Stage::Cleaning
-            && self.failing_since.is_some_and(|it| cx.now.mono.ms_since(it) >= CHECKPOINT_MS)
+            && self.failing_since.is_some_and(|since| cx.now.mono.ms_since(since) >= CHECKPOINT_MS)
         {
             // A node that has not stored the conversion's layout reports its keys instead.
             let is_late = confirmed != cx.view.require_layout()?.roles.len();
@@ -242,7 +247,10 @@ impl ConversionOp {
                 "a node has run out of disk space or memory"
             });
             let why = sick_member(cx.view).unwrap_or(why);
-            return Ok(State::Proposing(ConversionStep::Cancel { epoch: Some(self.epoch), why }));
+            return Ok(DriverState::Proposing(ConversionStep::Cancel {
+                epoch: Some(self.epoch),
+                why,
+            }));
         }
         if has_writes || confirmed != cx.view.require_layout()?.roles.len() {
             return Err(obstacle("some node has not finished the earlier writes"));
@@ -256,7 +264,12 @@ impl ConversionOp {
         }
     }
 
-    fn scan(&mut self, cx: &mut Context<'_>, batch: Batch, from: Token) -> Result<State, Fault> {
+    fn scan(
+        &mut self,
+        cx: &mut Context<'_>,
+        batch: Batch,
+        from: Token,
+    ) -> Result<DriverState, Fault> {
         // The leader reads what it deletes, so the sizes of those values bound a batch too.
         let has_values = self.deleted_before != Some(self.progress.keys);
         let mut scan = full_page(self.target.id(), from, has_values);
@@ -269,7 +282,7 @@ impl ConversionOp {
         let partitions = is_cleaning.then_some(0..cx.view.require_layout()?.partitions.into());
         self.id = cx.operations.open();
         ScanOp::begin_in(cx, cx.origin_of(self.id, 0), request, partitions)?;
-        Ok(State::Scanning(batch))
+        Ok(DriverState::Scanning(batch))
     }
 
     fn on_page(
@@ -277,7 +290,7 @@ impl ConversionOp {
         cx: &mut Context<'_>,
         mut batch: Batch,
         page: Page,
-    ) -> Result<State, Fault> {
+    ) -> Result<DriverState, Fault> {
         check_clock(cx)?;
         let (layout, deletes) = (cx.view.require_layout()?, self.stage == Stage::Cleaning);
         let placed = layout.placed(self.target.id());
@@ -292,7 +305,7 @@ impl ConversionOp {
         if has_room && page.next != Token(0) && self.batch_keys == KEYS_MAX {
             return self.scan(cx, batch, page.next);
         }
-        let next = Progress {
+        let next = ConversionProgress {
             cursor: page.next,
             keys: self.progress.keys + batch.len() as u64,
             obstacle: None,
@@ -307,11 +320,11 @@ impl ConversionOp {
     }
 
     /// Starts further commands, or the next batch once all have succeeded.
-    fn write(&mut self, cx: &mut Context<'_>, mut writes: Writes) -> Result<State, Fault> {
+    fn write(&mut self, cx: &mut Context<'_>, mut writes: Writes) -> Result<DriverState, Fault> {
         let most = |task: &Task| if task.rest.is_some() { PAGED_COPIES_MAX } else { TASKS_MAX };
         while let Some(task) = writes.queued.pop_if(|task| writes.running.len() < most(task)) {
             let index = (0..TASKS_MAX)
-                .find(|it| !writes.running.contains_key(it))
+                .find(|index| !writes.running.contains_key(index))
                 .expect("fewer are running");
             log_requests::submit_keyed(
                 cx,
@@ -324,11 +337,11 @@ impl ConversionOp {
             writes.running.insert(index, task.rest);
         }
         if !writes.running.is_empty() {
-            return Ok(State::Writing(writes));
+            return Ok(DriverState::Writing(writes));
         }
         (self.progress, self.failing_since) = (writes.next, None);
         self.batch_keys = KEYS_MAX.min(4 * self.batch_keys);
-        let Progress { cursor, keys, .. } = self.progress;
+        let ConversionProgress { cursor, keys, .. } = self.progress;
         if cursor == Token(0)
             && (self.stage == Stage::Copying || self.deleted_before.replace(keys) == Some(keys))
         {
@@ -337,13 +350,13 @@ impl ConversionOp {
         self.scan(cx, Batch::default(), cursor)
     }
 
-    fn end_stage(&self, cx: &Context<'_>) -> Result<State, Fault> {
+    fn end_stage(&self, cx: &Context<'_>) -> Result<DriverState, Fault> {
         check_clock(cx)?;
         sometimes!(
             "a conversion moved keys",
             self.stage == Stage::Cleaning && self.progress.keys > 0
         );
-        Ok(State::Proposing(ConversionStep::EndStage {
+        Ok(DriverState::Proposing(ConversionStep::EndStage {
             epoch: self.epoch,
             unix_ms: cx.now.unix_ms,
         }))
@@ -368,6 +381,10 @@ fn at_all(op: Op) -> Request {
 }
 
 fn propose(cx: &mut Context<'_>, bucket: BucketId, step: ConversionStep) {
-    let name = cx.view.layout().and_then(|it| it.buckets.name_of(bucket)).unwrap_or(DEFAULT_BUCKET);
+    let name = cx
+        .view
+        .layout()
+        .and_then(|layout| layout.buckets.name_of(bucket))
+        .unwrap_or(DEFAULT_BUCKET);
     cx.out.index_changes.push((Definition::of_conversion(name.to_owned(), step), TIMEOUT_MS));
 }

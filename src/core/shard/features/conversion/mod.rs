@@ -35,11 +35,14 @@ pub(crate) fn check_begin(view: &ShardView, definition: &Definition) -> Result<(
 /// whether the shard is full.
 pub(crate) fn amend_census(
     cx: &mut Context<'_>,
-    (logs, hints): (&BatchLogs, &Hints),
+    logs: &BatchLogs,
+    hints: &Hints,
     bucket: BucketId,
     [_, writes, is_full]: &mut [i64; 3],
 ) {
-    let Some(conversion) = cx.view.layout().and_then(|it| it.conversion(bucket)) else { return };
+    let Some(conversion) = cx.view.layout().and_then(|layout| layout.conversion(bucket)) else {
+        return;
+    };
     *is_full = (!cx.may(Duty::StoreValues)).into();
 
     // A shard looks for its batch logs only after the rollback check.
@@ -48,7 +51,7 @@ pub(crate) fn amend_census(
         conversion.stage == Stage::Draining
             && (is_starting
                 || cx.operations.iter::<LogRecoveryOp>().next().is_some()
-                || cx.operations.iter::<LoggedBatchOp>().any(|it| it.writes_to(bucket))
+                || cx.operations.iter::<LoggedBatchOp>().any(|batch| batch.writes_to(bucket))
                 || hints.held().any(|(_, held)| held.hints > 0)
                 || logs.keys().any(|log| may_write_to(cx.table, log, bucket))),
     );
@@ -57,8 +60,8 @@ pub(crate) fn amend_census(
 fn may_write_to(table: &mut dyn Table, log: &Key, bucket: BucketId) -> bool {
     let Lookup::Found(object) = table.get(log).0 else { return true };
     object.entries.iter().filter_map(|entry| BatchLog::decode(&entry.payload)).any(|batch| {
-        batch.items.iter().any(|it| it.key.bucket == bucket)
-            || batch.deletions.iter().any(|it| it.key.bucket == bucket)
+        batch.items.iter().any(|item| item.key.bucket == bucket)
+            || batch.deletions.iter().any(|deletion| deletion.key.bucket == bucket)
     })
 }
 

@@ -52,7 +52,7 @@ impl Batch {
     /// a read shows.
     pub(super) fn add(&mut self, key: Key, read: Option<&Read>, target: Option<Key>) {
         let winner = read.and_then(|read| read.siblings.first());
-        self.bytes += key.bytes.len() + winner.map_or(0, |it| it.payload.len());
+        self.bytes += key.bytes.len() + winner.map_or(0, |entry| entry.payload.len());
         match (target, read.zip(winner)) {
             (Some(target), Some((_, winner))) if Head::of(winner).is_some() => {
                 self.paged.push((key, target));
@@ -106,7 +106,10 @@ impl PagedCopy {
         let Reply::Read(read) = reply else { return Some(self.read()) };
         // If the key has expired, so will its unfinished upload.
         let part = read.siblings.first()?;
-        let is_last = read.context.is_empty() || planted(ExtraBug::ConversionCopiesOnePart);
+        let mut is_last = read.context.is_empty();
+        if planted(ExtraBug::ConversionCopiesOnePart) {
+            is_last = true;
+        }
         sometimes!("a conversion copied a collection in parts", !is_last);
         let expiry = if part.expiry_ms == 0 { Expiry::Never } else { Expiry::At(part.expiry_ms) };
         let staging = [self.parts, self.parts + 1]

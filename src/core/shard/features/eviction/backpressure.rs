@@ -51,5 +51,6 @@ fn may_add(op: &Op) -> bool {
     let Op::Conditional(command) = op else {
         return matches!(op, Op::Put { .. } | Op::Batch { .. });
     };
-    command.is_write() && !matches!(&**command, Command::Transaction(it) if it.wait.is_some())
+    command.is_write()
+        && !matches!(&**command, Command::Transaction(transaction) if transaction.wait.is_some())
 }

@@ -79,7 +79,9 @@ impl Collecting {
                 *until = now.plus_ms(pages.weight.keys / PAGES_PER_MS);
             }
         }
-        self.pages.extract_if(.., |it| it.1 <= now).for_each(|(pages, _)| freed.add(pages.weight));
+        self.pages
+            .extract_if(.., |page| page.1 <= now)
+            .for_each(|(pages, _)| freed.add(pages.weight));
         freed
     }
 }

@@ -13,10 +13,12 @@ use crate::shard::view::{Quorum, ShardView};
 /// Raises a write of an evicting bucket to `quorum`.
 #[inline]
 pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
+    if planted(ExtraBug::EvictingWriteNotRaised) {
+        return;
+    }
     if !view.has_evicting_buckets()
         || !request.op.is_write()
         || !request.op.bucket().is_some_and(|bucket| view.evicts(bucket))
-        || planted(ExtraBug::EvictingWriteNotRaised)
     {
         return;
     }

@@ -146,7 +146,8 @@ impl Evictor {
         let now = cx.now.mono;
         self.uses.send_if_due(cx);
         self.expected.subtract(self.collecting.take_freed(cx.table, now));
-        while let Some(overdue) = self.deleting.first_entry().filter(|it| it.get().deadline <= now)
+        while let Some(overdue) =
+            self.deleting.first_entry().filter(|entry| entry.get().deadline <= now)
         {
             let deletion = overdue.remove();
             self.finish(now, deletion, None);
@@ -199,7 +200,8 @@ impl Evictor {
         let mut pressure = cx.table.pressure();
         if let Some(max) = self.keys_max {
             let buckets = cx.view.evicting_buckets();
-            let counts = cx.partitions.iter().map(|it| hand::count(cx.table, it.id(), &buckets));
+            let counts =
+                cx.partitions.iter().map(|owned| hand::count(cx.table, owned.id(), &buckets));
             let excess = counts.sum::<u64>().saturating_sub(max);
             pressure.keys += excess;
             pressure.is_urgent |= excess > max;
@@ -240,7 +242,7 @@ impl Evictor {
         record: Weight,
     ) {
         let (token, now) = (entry.token, cx.now.mono);
-        let partition = token.partition(cx.view.layout().map_or(1, |it| it.partitions));
+        let partition = token.partition(cx.view.layout().map_or(1, |layout| layout.partitions));
         if self.chosen.contains(&token)
             || cx.queues.parked.blocks(token)
             || holds::postpones(cx, partition, Keys::At(token))
@@ -285,7 +287,8 @@ impl Evictor {
         }
         sometimes!("a key was evicted");
         self.working_until = now.plus_ms(WRITE_TIMEOUT_MS.into());
-        self.evicted += u64::from(matches!(reply, Some(Reply::Written(it)) if it.existed));
+        self.evicted +=
+            u64::from(matches!(reply, Some(Reply::Written(written)) if written.existed));
         self.collecting.push(deletion.pages, now);
     }
 }
@@ -301,10 +304,12 @@ fn delete(
     let (id, left_ms) = (cx.operations.open(), cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS));
     let call = cx.operations.call(id, 0);
     let op = Op::Delete { key, context: WriteContext::Known };
-    let is_alone = planted(ExtraBug::EvictionAsksOneReplica);
-    let level = if is_alone { Consistency::One } else { level };
-    let request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
-    if !is_alone && consensus.plan(cx, &request) == Path::Log {
+    let mut request = Request { level, left_ms, by_policy: false, ..Request::new(op) };
+    let mut path = consensus.plan(cx, &request);
+    if planted(ExtraBug::EvictionAsksOneReplica) {
+        (request.level, path) = (Consistency::One, Path::Plain);
+    }
+    if path == Path::Log {
         let node = cx.view.me().expect("a shard with a layout knows its node");
         let origin = Origin::Peer { node, call };
         if let Err(fault) = log_requests::submit_keyed(cx, origin, request) {

@@ -40,7 +40,9 @@ impl Uses {
     }
 
     fn note_read(&mut self, cx: &mut Context<'_>, key: &Key) {
-        let Some(layout) = cx.view.layout().filter(|it| it.evicts(key.bucket)) else { return };
+        let Some(layout) = cx.view.layout().filter(|layout| layout.evicts(key.bucket)) else {
+            return;
+        };
         let id = key.token.partition(layout.partitions);
         let is_here = cx.partitions.owned(id).is_some();
         if is_here {

@@ -87,7 +87,8 @@ fn expiries(notifier: &mut Notifier, unix_ms: u64) -> Option<&mut Expiries> {
 /// Moves the timers of the keys that were put.
 pub(super) fn on_puts(cx: &Context<'_>, notifier: &mut Notifier) {
     let unix_ms = cx.now.unix_ms;
-    let Some(puts) = expiries(notifier, cx.now.unix_ms).map(|it| std::mem::take(&mut it.puts))
+    let Some(puts) =
+        expiries(notifier, cx.now.unix_ms).map(|expiries| std::mem::take(&mut expiries.puts))
     else {
         return;
     };
@@ -110,8 +111,8 @@ pub(super) fn on_puts(cx: &Context<'_>, notifier: &mut Notifier) {
 pub(super) fn on_timer(cx: &mut Context<'_>, notifier: &mut Notifier) {
     let now = cx.now;
     for _ in 0..EXPIRED_RECORDS_MAX {
-        let Some(token) =
-            expiries(notifier, cx.now.unix_ms).and_then(|it| it.due.take_due(now.unix_ms))
+        let Some(token) = expiries(notifier, cx.now.unix_ms)
+            .and_then(|expiries| expiries.due.take_due(now.unix_ms))
         else {
             break;
         };
@@ -126,7 +127,9 @@ pub(super) fn on_timer(cx: &mut Context<'_>, notifier: &mut Notifier) {
 /// Resumes with a token whose record was just read from disk.
 pub(crate) fn on_fetched(cx: &mut Context<'_>, notifier: &mut Notifier, token: Token) {
     on_puts(cx, notifier);
-    if expiries(notifier, cx.now.unix_ms).is_some_and(|it| it.cold.remove(&token).is_some()) {
+    if expiries(notifier, cx.now.unix_ms)
+        .is_some_and(|expiries| expiries.cold.remove(&token).is_some())
+    {
         examine(cx, notifier, token);
     }
 }

@@ -97,8 +97,10 @@ impl Notifier {
 
 /// Adopts the setting of the cluster, if it has one.
 pub(crate) fn on_view(cx: &mut Context<'_>, notifier: &mut Notifier) {
-    let flags =
-        cx.view.layout().and_then(|it| it.extension.redis.keyspace_events.as_ref()?.parse().ok());
+    let flags = cx
+        .view
+        .layout()
+        .and_then(|layout| layout.extension.redis.keyspace_events.as_ref()?.parse().ok());
     let Some(flags) = flags.filter(|flags| *flags != notifier.flags) else { return };
     let old = std::mem::replace(notifier, Notifier::new(flags, cx.partitions.expiring.expiries()));
     if flags.is_on() {

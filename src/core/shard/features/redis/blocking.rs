@@ -79,7 +79,8 @@ impl BlockingOp {
         cx: &mut Context<'_>,
         origin: Origin,
         request: Request,
-        (mut transaction, wait): (Transaction, Wait),
+        mut transaction: Transaction,
+        wait: Wait,
     ) -> Result<(), Fault> {
         if request.request_id.is_some() {
             let what = String::from("a request id on a blocking command");
@@ -118,7 +119,8 @@ impl BlockingOp {
         if let Reply::Fault(fault) = reply {
             return self.on_fault(cx, fault);
         }
-        let Some(Value::Blocked(statement, _)) = Evaluated::in_reply(&reply).map(|it| &it.value)
+        let Some(Value::Blocked(statement, _)) =
+            Evaluated::in_reply(&reply).map(|result| &result.value)
         else {
             sometimes!("a blocked client was served", self.has_waited);
             return cx.finish(self.origin, reply);
@@ -202,15 +204,17 @@ impl BlockingOp {
 
 /// Counts the clients that have found nothing, and have not been woken since.
 pub(crate) fn sleeping_clients(operations: &Operations) -> usize {
-    operations.iter::<BlockingOp>().filter(|it| it.waits_until.is_some()).count()
+    operations.iter::<BlockingOp>().filter(|operation| operation.waits_until.is_some()).count()
 }
 
 /// Ends the waits of the requests with these tickets, as a wake-up would.
 pub(crate) fn end_waits(operations: &mut Operations, tickets: &BTreeSet<Ticket>) {
-    let is_listed =
-        |it: &BlockingOp| matches!(it.origin, Origin::Client(ticket) if tickets.contains(&ticket));
-    operations.update(is_listed, |it| {
-        it.is_woken = true;
-        it.waits_until = it.waits_until.map(|_| it.began.0);
+    let is_listed = |operation: &BlockingOp| {
+        let origin = operation.origin;
+        matches!(origin, Origin::Client(ticket) if tickets.contains(&ticket))
+    };
+    operations.update(is_listed, |operation| {
+        operation.is_woken = true;
+        operation.waits_until = operation.waits_until.map(|_| operation.began.0);
     });
 }

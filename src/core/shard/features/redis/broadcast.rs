@@ -86,10 +86,10 @@ impl Redis {
             // `census::answer`, `cut::begin` and `Redis::begin` answer these.
             Notice::Census { .. } | Notice::Cut(_) | Notice::AwaitTracking => 0,
             Notice::CountKeys(bucket) => {
-                count_live(cx, *bucket, |table, id, it| table.count(id, it))
+                count_live(cx, *bucket, |table, id, bucket| table.count(id, bucket))
             }
             Notice::CountKeysWithTtl(bucket) => {
-                count_live(cx, *bucket, |table, id, it| table.count_with_ttl(id, it))
+                count_live(cx, *bucket, |table, id, bucket| table.count_with_ttl(id, bucket))
             }
             Notice::ListChannels(pattern) => {
                 return Total::of_names(self.subscriptions.channels(pattern.as_deref()));
@@ -117,7 +117,7 @@ fn count_live(
 ) -> u64 {
     let expired = &cx.partitions.expiring.expired;
     let live = |id| count(cx.table, id, bucket).saturating_sub(expired.count(id, bucket));
-    cx.partitions.iter().map(|it| live(it.id())).sum()
+    cx.partitions.iter().map(|owned| live(owned.id())).sum()
 }
 
 impl Total {
@@ -132,7 +132,9 @@ impl Total {
         let size = answer.bytes();
         match (&mut *self, answer) {
             (Self::Sum(sum), Value::Integer(more)) => *sum = sum.saturating_add(more),
-            (Self::Names(..), Value::Set(names)) => names.into_iter().for_each(|it| self.add(it)),
+            (Self::Names(..), Value::Set(names)) => {
+                names.into_iter().for_each(|name| self.add(name));
+            }
             (Self::Names(names, bytes), Value::Bulk(name)) => {
                 *bytes += if names.insert(name) { size } else { 0 };
                 if *bytes > TOPIC_LIST_BYTES_MAX {
@@ -192,7 +194,7 @@ impl BroadcastOp {
         broadcast: &Broadcast,
         left_ms: u32,
     ) -> Result<(), Fault> {
-        Self::relay(cx, (redis, origin), broadcast, left_ms, |cx, redis| {
+        Self::relay(cx, redis, origin, broadcast, left_ms, |cx, redis| {
             broadcast.notices.iter().map(|notice| redis.on_notice(cx, notice)).collect()
         })
     }
@@ -200,30 +202,33 @@ impl BroadcastOp {
     /// Starts a broadcast to which this shard's own answers are the given `sums`.
     pub(crate) fn begin_with_sums(
         cx: &mut Context<'_>,
-        (redis, origin): (&mut Redis, Origin),
+        redis: &mut Redis,
+        origin: Origin,
         broadcast: &Broadcast,
         left_ms: u32,
         sums: [i64; 3],
     ) -> Result<(), Fault> {
-        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
+        Self::relay(cx, redis, origin, broadcast, left_ms, |_, _| sums.map(Total::Sum).into())
     }
 
     /// Starts a broadcast to which this shard's one answer is the given set of `names`.
     pub(crate) fn begin_with_names(
         cx: &mut Context<'_>,
-        (redis, origin): (&mut Redis, Origin),
+        redis: &mut Redis,
+        origin: Origin,
         broadcast: &Broadcast,
         left_ms: u32,
         names: &[Bytes],
     ) -> Result<(), Fault> {
         let total = Total::of_names(names.iter());
-        Self::relay(cx, (redis, origin), broadcast, left_ms, |_, _| vec![total])
+        Self::relay(cx, redis, origin, broadcast, left_ms, |_, _| vec![total])
     }
 
     /// Passes a broadcast on. `answer` gives this shard's own answers.
     fn relay(
         cx: &mut Context<'_>,
-        (redis, origin): (&mut Redis, Origin),
+        redis: &mut Redis,
+        origin: Origin,
         broadcast @ Broadcast { scope, notices }: &Broadcast,
         left_ms: u32,
         answer: impl FnOnce(&mut Context<'_>, &mut Redis) -> Vec<Total>,
@@ -235,7 +240,8 @@ impl BroadcastOp {
                 Capability::Broadcasts,
                 "publishing a message or loading a script",
             )?;
-            let lists = |it: &Notice| matches!(it, Notice::ListChannels(_) | Notice::ListPatterns);
+            let lists =
+                |notice: &Notice| matches!(notice, Notice::ListChannels(_) | Notice::ListPatterns);
             if !layout.supports(Capability::ChannelListing) && notices.iter().any(lists) {
                 return Err(Capability::ChannelListing.refusal("listing channels or patterns"));
             }

@@ -22,7 +22,8 @@ pub(super) struct Filter(Vec<u8>);
 /// The bits that a subscription sets.
 pub(super) fn bits(topic: &Topic) -> impl Iterator<Item = u16> + use<> {
     let name = topic.name();
-    let is_literal = |at: u16| name.get(usize::from(at)).is_some_and(|it| !b"*?[\\".contains(it));
+    let is_literal =
+        |at: u16| name.get(usize::from(at)).is_some_and(|byte| !b"*?[\\".contains(byte));
     let length =
         topic.is_pattern().then(|| (0..LENGTHS).find(|&at| !is_literal(at)).unwrap_or(LENGTHS - 1));
     let hashed = &name[..length.map_or(name.len(), usize::from)];

@@ -76,7 +76,8 @@ pub(super) fn are_used_by(transaction: &Transaction) -> bool {
 pub(super) fn begin(
     cx: &mut Context<'_>,
     redis: &mut Redis,
-    (origin, request): (Origin, Request),
+    origin: Origin,
+    request: Request,
     mut transaction: Transaction,
 ) -> Result<(), Fault> {
     if Arguments::of(&transaction.statements[0], transaction.bucket).is(0, "function") {
@@ -245,7 +246,9 @@ impl Operation for ChangeOp {
                 return cx.finish(self.origin, self.decided?.0);
             }
         } else if let Some(reply) = reply {
-            if Evaluated::in_reply(&reply).is_none_or(|it| matches!(it.value, Value::Error(_))) {
+            if Evaluated::in_reply(&reply)
+                .is_none_or(|result| matches!(result.value, Value::Error(_)))
+            {
                 return cx.finish(self.origin, reply);
             }
             self.decided = Some((reply, cx.now.mono.plus_ms(EXPIRY_MS.into())));

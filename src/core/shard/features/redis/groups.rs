@@ -36,7 +36,7 @@ pub(super) struct GroupOp {
     id: OperationId,
     key: Key,
     members: Vec<Member>,
-    stage: Stage,
+    stage: GroupStage,
 }
 
 /// A script, or a run of scripts from one connection.
@@ -48,7 +48,7 @@ pub(super) struct Member {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum GroupStage {
     Gathering { until: Mono },
     Running { since: Mono },
 }
@@ -70,15 +70,16 @@ impl Operation for GroupOp {
 
     fn wake(&self) -> Mono {
         // A transaction always answers in time.
-        if let Stage::Gathering { until } = self.stage { until } else { Mono(u64::MAX) }
+        if let GroupStage::Gathering { until } = self.stage { until } else { Mono(u64::MAX) }
     }
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis, event: Event) -> Next<Self> {
         match (self.stage, event) {
-            (Stage::Gathering { .. }, Event::Timer) => self.run(cx, redis),
-            (Stage::Running { since }, Event::Answer(by, Message::ForwardReply { reply, .. }))
-                if cx.view.is_me(by.from) =>
-            {
+            (GroupStage::Gathering { .. }, Event::Timer) => self.run(cx, redis),
+            (
+                GroupStage::Running { since },
+                Event::Answer(by, Message::ForwardReply { reply, .. }),
+            ) if cx.view.is_me(by.from) => {
                 self.schedule_next(cx, redis, since);
                 answer(cx, redis, self.members, *reply);
                 None
@@ -95,9 +96,9 @@ impl GroupOp {
         let until = cx.now.mono.plus_ms(WAIT_MS_MAX);
         let Some(mut group) = newest else {
             let group = Box::new(Self::new(cx, redis, key, vec![member], until));
-            return cx.start(group.id, group, |it, cx| it.run(cx, redis));
+            return cx.start(group.id, group, |group, cx| group.run(cx, redis));
         };
-        if matches!(group.stage, Stage::Running { .. }) {
+        if matches!(group.stage, GroupStage::Running { .. }) {
             let next = Box::new(Self::new(cx, redis, key, vec![member], until));
             cx.wait(next.id, Some(next));
         } else if group.accepts(&member) {
@@ -105,7 +106,7 @@ impl GroupOp {
         } else {
             let next = Box::new(Self::new(cx, redis, key, vec![member], until));
             cx.wait(next.id, Some(next));
-            group.stage = Stage::Gathering { until: cx.now.mono };
+            group.stage = GroupStage::Gathering { until: cx.now.mono };
         }
         cx.wait(group.id, Some(group));
     }
@@ -119,17 +120,17 @@ impl GroupOp {
     ) -> Self {
         let id = cx.operations.open();
         redis.groups.insert(key.clone(), id);
-        Self { id, key, members, stage: Stage::Gathering { until } }
+        Self { id, key, members, stage: GroupStage::Gathering { until } }
     }
 
     fn accepts(&self, member: &Member) -> bool {
         let terms = |Member { request, scripts, .. }: &Member| {
             (request.level, request.r, request.w, scripts.impact, scripts.value_bytes_max)
         };
-        let all = || self.members.iter().chain([member]).map(|it| &it.scripts);
+        let all = || self.members.iter().chain([member]).map(|member| &member.scripts);
         self.members.first().is_none_or(|first| {
             terms(first) == terms(member)
-                && all().map(|it| it.statements.len()).sum::<usize>() <= RUN_COMMANDS_MAX
+                && all().map(|scripts| scripts.statements.len()).sum::<usize>() <= RUN_COMMANDS_MAX
                 && all().map(Transaction::bytes).sum::<usize>() <= RUN_BYTES_MAX
         })
     }
@@ -148,7 +149,7 @@ impl GroupOp {
         all.scripts.keys.sort_unstable();
         all.scripts.keys.dedup();
         all.begin(cx, redis);
-        self.stage = Stage::Running { since: cx.now.mono };
+        self.stage = GroupStage::Running { since: cx.now.mono };
         Some(self)
     }
 
@@ -158,7 +159,7 @@ impl GroupOp {
         let due = now.plus_ms((now.ms_since(since) / LINGER_DIVISOR).min(LINGER_MS_MAX));
         let Some(&newest) = redis.groups.get(&self.key) else { return };
         if let Some(mut next) = cx.operations.take_as::<Self>(newest) {
-            if let Stage::Gathering { until } = &mut next.stage {
+            if let GroupStage::Gathering { until } = &mut next.stage {
                 *until = due.min(*until);
             }
             cx.wait(newest, Some(next));

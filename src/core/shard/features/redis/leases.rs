@@ -103,13 +103,13 @@ impl Leases {
                 lease.renew_at = now.plus_ms(RENEWAL_MS);
                 let notice = Notice::LeaseFilter { node: view.me, shard: cx.id.0 };
                 let id = cx.operations.open();
-                send(cx, (id, 0), (node, 0), Scope::Node, notice);
+                send(cx, id, 0, (node, 0), Scope::Node, notice);
                 cx.wait(id, Some(Box::new(RenewalOp { node, until: now.plus_ms(LEASE_MS) })));
             }
         }
         if self.by_node.len() >= view.members.len() {
             self.by_node
-                .retain(|node, it| view.members.contains_key(node) || it.announced.is_some());
+                .retain(|node, lease| view.members.contains_key(node) || lease.announced.is_some());
         }
     }
 
@@ -120,7 +120,8 @@ impl Leases {
                 if !lease.filter.may_match(channel))
         };
         let valid = self.by_node.iter().filter(|(_, lease)| now < lease.until);
-        let nodes = valid.filter(|(_, lease)| notices.iter().all(|it| is_unwanted(lease, it)));
+        let nodes =
+            valid.filter(|(_, lease)| notices.iter().all(|notice| is_unwanted(lease, notice)));
         nodes.map(|(&node, _)| node).collect()
     }
 
@@ -210,16 +211,17 @@ impl Grants {
         });
         let not_before = if is_alone { now } else { self.note_running(now) };
         self.holders.retain(|_, until| now < *until);
-        if self.holders.is_empty() && not_before <= now
-            || planted(ExtraBug::SubscriptionNotAnnounced)
-        {
+        if planted(ExtraBug::SubscriptionNotAnnounced) {
+            return;
+        }
+        if self.holders.is_empty() && not_before <= now {
             return;
         }
         let (id, mut unaware) = (cx.operations.open(), BTreeMap::new());
         for (index, (&holder, &until)) in self.holders.iter().enumerate() {
             let node = cx.view.me().expect("a lease is granted only with a view");
             let notice = Notice::Subscribed { node, bits: bits.clone() };
-            send(cx, (id, index), holder, Scope::Shard, notice);
+            send(cx, id, index, holder, Scope::Shard, notice);
             unaware.insert((index, holder.0), until);
         }
         self.open.insert(first);
@@ -256,7 +258,8 @@ impl Operation for AnnouncementOp {
 /// Sends a notice as a request of an operation.
 fn send(
     cx: &mut Context<'_>,
-    (id, index): (OperationId, usize),
+    id: OperationId,
+    index: usize,
     (node, shard): Holder,
     scope: Scope,
     notice: Notice,

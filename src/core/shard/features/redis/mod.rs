@@ -106,7 +106,7 @@ impl Redis {
             unreachable!("the caller matched it")
         };
         if functions::are_used_by(&transaction) {
-            return functions::begin(cx, self, (origin, request), transaction);
+            return functions::begin(cx, self, origin, request, transaction);
         }
         if transaction.has_script
             && let Some(key) = groups::key_of(cx, &request, &transaction)

@@ -97,7 +97,7 @@ impl Subscriptions {
         let glob = pattern.map(Glob::new);
         let wants_sharded = pattern.is_some_and(is_sharded);
         let names = self.channels.keys().filter(move |name| is_sharded(name) == wants_sharded);
-        names.filter(move |name| glob.as_ref().is_none_or(|it| it.matches(name)))
+        names.filter(move |name| glob.as_ref().is_none_or(|glob| glob.matches(name)))
     }
 
     /// The patterns that have a subscriber.
@@ -107,7 +107,8 @@ impl Subscriptions {
 
     /// All subscribers but the Sentinel clients, whose events come from their own node.
     pub(crate) fn subscribers(&self) -> Vec<Subscriber> {
-        let is_sentinel = |all: &BTreeSet<Topic>| all.iter().all(|it| is_sentinel_topic(it.name()));
+        let is_sentinel =
+            |all: &BTreeSet<Topic>| all.iter().all(|topic| is_sentinel_topic(topic.name()));
         let others = self.topics.iter().filter(|(_, all)| !is_sentinel(all));
         others.map(|(&subscriber, _)| subscriber).collect()
     }

@@ -113,9 +113,12 @@ impl Redis {
 
     /// Whether each EVAL and EVALSHA of a transaction can use only the keys that it declares.
     fn is_confined(&self, transaction: &Transaction) -> bool {
-        let all = transaction.statements.iter().map(|it| Arguments::of(it, transaction.bucket));
-        all.filter(|&it| script::has_source(it) || script::has_digest(it))
-            .all(|it| self.scripts.is_confined(it.at(1)))
+        let all = transaction
+            .statements
+            .iter()
+            .map(|statement| Arguments::of(statement, transaction.bucket));
+        all.filter(|&arguments| script::has_source(arguments) || script::has_digest(arguments))
+            .all(|arguments| self.scripts.is_confined(arguments.at(1)))
     }
 }
 
@@ -158,18 +161,18 @@ impl TransactionOp {
             cx.view.upgraded_layout(Capability::Consensus, "a transaction, script, hash or set")?;
         check_feature_level(&transaction, layout.feature_level)?;
         if let Some(max) =
-            layout.buckets.policy(transaction.bucket.id()).and_then(|it| it.value_bytes_max)
+            layout.buckets.policy(transaction.bucket.id()).and_then(|policy| policy.value_bytes_max)
         {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
         let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms)?;
         if let TransactionPath::Blocking(wait) = path {
-            return BlockingOp::begin(cx, origin, request, (transaction, wait));
+            return BlockingOp::begin(cx, origin, request, transaction, wait);
         }
         if matches!(path, TransactionPath::Convergent) {
             let stage = Stage::Merging(Box::new(Block::new(cx, &mut request, transaction)?));
             let operation = Self::new(cx, origin, request, stage);
-            cx.start(operation.id, operation, |it, cx| it.merge(cx, redis));
+            cx.start(operation.id, operation, |operation, cx| operation.merge(cx, redis));
             return Ok(());
         }
         if !layout.supports(Capability::WatchedAbsence) {
@@ -207,7 +210,7 @@ impl TransactionOp {
             TransactionPath::Spanning => self.span(cx, transaction, Vec::new()),
             TransactionPath::SpanningUnlessBatch(id) => {
                 let (origin, first) = (cx.origin_of(self.id, EARLIER_BATCH), &transaction.keys[0]);
-                EarlierBatchOp::begin(cx, origin, (id, first), self.request.left_ms)?;
+                EarlierBatchOp::begin(cx, origin, id, first, self.request.left_ms)?;
                 self.stage = Stage::Recalling(Preparation::new(transaction, Vec::new()));
             }
             TransactionPath::Keyless => {
@@ -375,30 +378,32 @@ impl TransactionOp {
 
     /// Starts more reads, or runs the transaction once all are done.
     fn prepare(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
-        let Stage::Preparing(mut it) = std::mem::replace(&mut self.stage, Stage::Committing(None))
+        let Stage::Preparing(mut preparation) =
+            std::mem::replace(&mut self.stage, Stage::Committing(None))
         else {
             unreachable!("the caller matched the stage")
         };
         if self.deadline.left_ms(cx.now.mono) == 0 {
             return cx.abort(self.origin, Fault::TimedOut);
         }
-        while it.asked < it.keys.len().min(it.reads.len() + READS_MAX) {
-            let get = Request::new(Op::Get { key: it.keys[it.asked].clone() });
+        while preparation.asked < preparation.keys.len().min(preparation.reads.len() + READS_MAX) {
+            let get = Request::new(Op::Get { key: preparation.keys[preparation.asked].clone() });
             let left_ms = self.deadline.left_ms(cx.now.mono);
             let get =
                 Demand::of_write(&self.request).majority().applied_to(Request { left_ms, ..get });
-            if let Err(fault) = read::begin(cx, cx.origin_of(self.id, FIRST_READ + it.asked), &get)
+            if let Err(fault) =
+                read::begin(cx, cx.origin_of(self.id, FIRST_READ + preparation.asked), &get)
             {
                 return cx.abort(self.origin, fault);
             }
-            it.asked += 1;
+            preparation.asked += 1;
         }
-        it.resume = cx.turn_budget.is_spent(cx.now.mono).then(|| cx.now.mono.plus_ms(1));
-        if it.reads.len() < it.keys.len() || it.resume.is_some() {
-            self.stage = Stage::Preparing(it);
+        preparation.resume = cx.turn_budget.is_spent(cx.now.mono).then(|| cx.now.mono.plus_ms(1));
+        if preparation.reads.len() < preparation.keys.len() || preparation.resume.is_some() {
+            self.stage = Stage::Preparing(preparation);
             return Some(self);
         }
-        match self.run_here(cx, it) {
+        match self.run_here(cx, preparation) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
             Err(fault) => self.fail(cx, redis, fault),

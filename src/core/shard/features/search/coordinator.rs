@@ -74,7 +74,7 @@ pub(crate) struct SearchOp {
     last_index: usize,
     /// The indexes of the reads that ask a leader for paged collections.
     second_reads: BTreeSet<usize>,
-    phase: Phase,
+    phase: SearchPhase,
     cover: Cover,
     embedding: Option<Embedding>,
     statistics: Statistics,
@@ -84,7 +84,7 @@ pub(crate) struct SearchOp {
 }
 
 #[derive(Debug)]
-enum Phase {
+enum SearchPhase {
     /// Waits for the answer to the last request, which went to this node.
     Local,
     Clocks(Freshness),
@@ -100,9 +100,9 @@ impl Operation for SearchOp {
 
     fn wake(&self) -> Mono {
         let due = match &self.phase {
-            Phase::Clocks(freshness) => Some(freshness.wake()),
-            Phase::Scatter(..) => self.cover.wake(),
-            Phase::Local | Phase::Check | Phase::Done(_) => None,
+            SearchPhase::Clocks(freshness) => Some(freshness.wake()),
+            SearchPhase::Scatter(..) => self.cover.wake(),
+            SearchPhase::Local | SearchPhase::Check | SearchPhase::Done(_) => None,
         };
         self.timing.deadline.wake(due)
     }
@@ -176,7 +176,7 @@ impl SearchOp {
             unix_ms: cx.now.unix_ms,
             last_index: 0,
             second_reads: BTreeSet::new(),
-            phase: Phase::Local,
+            phase: SearchPhase::Local,
             cover,
             embedding: None,
             statistics: Statistics::default(),
@@ -201,28 +201,28 @@ impl SearchOp {
         let mut result = Ok(());
         self.cover.time_answer(cx, by);
         match (&mut self.phase, answer) {
-            (Phase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
+            (SearchPhase::Clocks(freshness), IndexAnswer::Clocks(clocks)) => {
                 freshness.on_answer(by.from, clocks);
             }
-            (Phase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
+            (SearchPhase::Scatter(_, sum), IndexAnswer::Read { refused, findings }) => {
                 if self.cover.on_answer(by, &refused) {
                     sum.add(*findings);
                 }
             }
-            (Phase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
+            (SearchPhase::Scatter(_, sum), IndexAnswer::ReadInDetail { refused, findings }) => {
                 if self.cover.on_answer(by, &refused) {
                     sum.add(Findings { details: findings.1, ..findings.0 });
                 }
             }
-            (Phase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
+            (SearchPhase::Local, IndexAnswer::Embedded(embedding)) if is_awaited => {
                 result = self.on_embedded(cx.view, embedding);
             }
-            (Phase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
+            (SearchPhase::Local, IndexAnswer::Described(descriptions)) if is_awaited => {
                 self.checker.on_described(descriptions);
-                self.phase = Phase::Check;
+                self.phase = SearchPhase::Check;
             }
-            (Phase::Local, IndexAnswer::Rebuilding) if is_awaited => {
-                self.phase = Phase::Done(Results::Rebuilding);
+            (SearchPhase::Local, IndexAnswer::Rebuilding) if is_awaited => {
+                self.phase = SearchPhase::Done(Results::Rebuilding);
             }
             // An answer to an earlier step.
             (_, _) => {}
@@ -275,7 +275,7 @@ impl SearchOp {
     fn proceed(mut self: Box<Self>, cx: &mut Context<'_>, so_far: Result<(), Fault>) -> Next<Self> {
         let reply = match (so_far.and_then(|()| self.run(cx)), &mut self.phase) {
             (Err(fault), _) => Reply::Fault(fault),
-            (Ok(()), Phase::Done(results)) => {
+            (Ok(()), SearchPhase::Done(results)) => {
                 let results = std::mem::replace(results, Results::NoKey);
                 let (missing, warnings) =
                     (self.cover.missing(), std::mem::take(&mut self.plan.warnings));
@@ -292,17 +292,17 @@ impl SearchOp {
         loop {
             let is_late = self.timing.deadline.has_passed(now);
             match &mut self.phase {
-                Phase::Done(_) => return Ok(()),
+                SearchPhase::Done(_) => return Ok(()),
                 _ if self.last_index > REQUESTS_MAX => return Err(overloaded("search retries")),
-                Phase::Clocks(freshness) if is_late => return Err(freshness.fault(cx.view)),
-                Phase::Scatter(..) if is_late && !self.cover.is_complete() => {
+                SearchPhase::Clocks(freshness) if is_late => return Err(freshness.fault(cx.view)),
+                SearchPhase::Scatter(..) if is_late && !self.cover.is_complete() => {
                     return Err(self.cover.fault(cx.view));
                 }
-                Phase::Local | Phase::Check if is_late => return Err(Fault::TimedOut),
-                Phase::Local => return Ok(()),
-                Phase::Check if self.checker.is_reading() => return Ok(()),
-                Phase::Check => self.check(cx)?,
-                Phase::Clocks(freshness) => {
+                SearchPhase::Local | SearchPhase::Check if is_late => return Err(Fault::TimedOut),
+                SearchPhase::Local => return Ok(()),
+                SearchPhase::Check if self.checker.is_reading() => return Ok(()),
+                SearchPhase::Check => self.check(cx)?,
+                SearchPhase::Clocks(freshness) => {
                     let Some(nodes) =
                         freshness.advance(cx.view, now, self.timing, &mut self.cover)?
                     else {
@@ -314,7 +314,7 @@ impl SearchOp {
                     }
                     return Ok(());
                 }
-                Phase::Scatter(..) => {
+                SearchPhase::Scatter(..) => {
                     self.assign(cx)?;
                     if !self.cover.is_complete() {
                         return Ok(());
@@ -334,7 +334,7 @@ impl SearchOp {
             self.embed(cx, &text);
         } else if let Some(key) = self.search.goal.subject_key().cloned() {
             self.last_index += 1;
-            self.phase = Phase::Local;
+            self.phase = SearchPhase::Local;
             return self.read_key(cx, self.last_index, key);
         } else if self.search.goal == Goal::Rebuild {
             self.ask_here(cx, IndexRequest::Rebuild);
@@ -363,7 +363,7 @@ impl SearchOp {
 
     fn on_subject(&mut self, cx: &mut Context<'_>, value: Option<&Entry>) -> Result<(), Fault> {
         match value.map(|entry| Record::new(&searchable(entry), &self.plan.selection.choice)) {
-            None => self.phase = Phase::Done(Results::NoKey),
+            None => self.phase = SearchPhase::Done(Results::NoKey),
             Some(Some(record)) => self.embed(cx, record.embedded()),
             Some(None) => {
                 let text = "the value of the key is not UTF-8, so it has no embedding".to_owned();
@@ -388,7 +388,7 @@ impl SearchOp {
             Fault::NotSupported { what: format!("search by meaning on {node}"), instead }
         })?;
         if matches!(self.search.goal, Goal::Embedding(_)) {
-            self.phase = Phase::Done(Results::Vector(embedding.vector));
+            self.phase = SearchPhase::Done(Results::Vector(embedding.vector));
             return Ok(());
         }
         self.embedding = Some(embedding);
@@ -397,7 +397,7 @@ impl SearchOp {
 
     fn begin_rounds(&mut self, view: &ShardView) -> Result<(), Fault> {
         if std::mem::take(&mut self.needs_clocks) {
-            self.phase = Phase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
+            self.phase = SearchPhase::Clocks(Freshness::new(view, &self.cover, &self.read)?);
         } else {
             self.scatter(self.first_task());
         }
@@ -429,7 +429,10 @@ impl SearchOp {
         };
         Task::Rank {
             text: self.plan.query.clone().map(|query| (query, self.statistics.clone())),
-            meaning: self.embedding.clone().map(|it| (it, threshold.unwrap_or(-2 * SCORE_ONE))),
+            meaning: self
+                .embedding
+                .clone()
+                .map(|vector| (vector, threshold.unwrap_or(-2 * SCORE_ONE))),
             depth: if self.is_deeper { depth.max(HYBRID_DEPTH) * DEEPER } else { depth },
         }
     }
@@ -444,12 +447,14 @@ impl SearchOp {
 
     fn scatter(&mut self, task: Task) {
         self.cover.restart();
-        self.phase = Phase::Scatter(task, Box::default());
+        self.phase = SearchPhase::Scatter(task, Box::default());
     }
 
     /// Sends the task of this round for the partitions that nobody is working on.
     fn assign(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
-        let Phase::Scatter(task, _) = &self.phase else { unreachable!("a round is under way") };
+        let SearchPhase::Scatter(task, _) = &self.phase else {
+            unreachable!("a round is under way")
+        };
         let is_fresh = self.search.fresh || self.read.session.is_some();
         let (bucket, settings, unix_ms) = (self.search.bucket, self.settings, self.unix_ms);
         self.cover.excuse_busy(cx);
@@ -469,7 +474,8 @@ impl SearchOp {
 
     /// Every partition has been searched in this round, or is left out.
     fn on_gathered(&mut self, cx: &mut Context<'_>) -> Result<(), Fault> {
-        let Phase::Scatter(task, findings) = std::mem::replace(&mut self.phase, Phase::Check)
+        let SearchPhase::Scatter(task, findings) =
+            std::mem::replace(&mut self.phase, SearchPhase::Check)
         else {
             unreachable!("a round is under way");
         };
@@ -486,11 +492,13 @@ impl SearchOp {
             Task::Terms { .. } => {
                 let (terms, limit) = (findings.statistics.terms, self.search.limit);
                 let has_more = terms.len() > limit;
-                self.phase =
-                    Phase::Done(Results::Terms(terms.into_iter().take(limit).collect(), has_more));
+                self.phase = SearchPhase::Done(Results::Terms(
+                    terms.into_iter().take(limit).collect(),
+                    has_more,
+                ));
             }
             Task::Rank { depth: 0, .. } => {
-                self.phase = Phase::Done(Results::Frequency(findings.by_text.total));
+                self.phase = SearchPhase::Done(Results::Frequency(findings.by_text.total));
             }
             Task::Rank { depth, .. } => self.checker.rank(*findings, depth, self.order()),
         }
@@ -515,7 +523,7 @@ impl SearchOp {
             let cursor = self.checker.end_of_page().and_then(|end| self.plan.cursor(&end));
             let (hits, details) = self.checker.finish();
             let counts = self.plan.counts(details);
-            self.phase = Phase::Done(Results::Hits(Hits { cursor, counts, ..hits }));
+            self.phase = SearchPhase::Done(Results::Hits(Hits { cursor, counts, ..hits }));
         }
         for (request_index, key) in reads {
             if let Err(fault) = self.read_key(cx, request_index, key.clone()) {
@@ -581,7 +589,7 @@ impl SearchOp {
     fn ask_here(&mut self, cx: &mut Context<'_>, request: IndexRequest) {
         let me = cx.view.me().expect("a shard that has a layout knows its node");
         self.last_index += 1;
-        self.phase = Phase::Local;
+        self.phase = SearchPhase::Local;
         self.ask(cx, self.last_index, me, request);
     }
 

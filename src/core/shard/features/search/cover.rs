@@ -39,7 +39,7 @@ pub(super) struct Timing {
 pub(super) struct Cover {
     timing: Timing,
     /// By partition number.
-    partitions: Vec<Progress>,
+    partitions: Vec<PartitionSearch>,
     /// The unanswered requests, by their index.
     requests: BTreeMap<usize, Outstanding>,
     /// When each request was sent. Abandoned requests stay, because a late answer shows the load.
@@ -63,7 +63,7 @@ pub(super) struct Assignment {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Progress {
+struct PartitionSearch {
     state: State,
     /// The replicas that refused since the last pause.
     tried: Vec<NodeId>,
@@ -101,7 +101,7 @@ impl Timing {
 
 impl Cover {
     pub(super) fn new(partitions: u16, timing: Timing, read: Demand) -> Self {
-        let partitions = vec![Progress::default(); usize::from(partitions)];
+        let partitions = vec![PartitionSearch::default(); usize::from(partitions)];
         Self {
             timing,
             partitions,
@@ -145,13 +145,17 @@ impl Cover {
 
     /// Begins another round over all partitions that are not left out.
     pub(super) fn restart(&mut self) {
-        for progress in self.partitions.iter_mut().filter(|it| it.state == State::Answered) {
+        for progress in
+            self.partitions.iter_mut().filter(|progress| progress.state == State::Answered)
+        {
             progress.state = State::Unassigned;
         }
     }
 
     pub(super) fn is_complete(&self) -> bool {
-        self.partitions.iter().all(|it| matches!(it.state, State::Answered | State::Missing))
+        self.partitions
+            .iter()
+            .all(|progress| matches!(progress.state, State::Answered | State::Missing))
     }
 
     pub(super) fn wake(&self) -> Option<Mono> {
@@ -168,12 +172,14 @@ impl Cover {
     pub(super) fn excuse_busy(&mut self, cx: &Context<'_>) {
         let now = cx.now.mono;
         for (index, &sent) in &self.sent {
-            let Some(late) = self.requests.get(index).filter(|it| it.due <= now) else { continue };
+            let Some(late) = self.requests.get(index).filter(|request| request.due <= now) else {
+                continue;
+            };
             let replicas = self.untried(cx.view, late.partitions[0]);
             let other = replicas.into_iter().find(|&node| node != late.node);
             if self.timing.deadline.is_in_first_half(sent, now)
                 && !self.timing.settles_for_less(now)
-                && cx.is_worth_awaiting(Work::Search, (late.node, sent), other)
+                && cx.is_worth_awaiting(Work::Search, late.node, sent, other)
             {
                 self.requests.get_mut(index).expect("it was just found").due = cx.recheck_at();
             }
@@ -187,7 +193,10 @@ impl Cover {
         refused: &[(PartitionId, Refusal)],
     ) -> bool {
         if self.requests.get(&request_index).is_none_or(|request| request.node != from) {
-            return planted(Bug::SearchCountsTwice);
+            if planted(Bug::SearchCountsTwice) {
+                return true;
+            }
+            return false;
         }
         let request = self.requests.remove(&request_index).expect("it was just found");
         let refused: BTreeMap<PartitionId, Refusal> = refused.iter().copied().collect();
@@ -212,7 +221,8 @@ impl Cover {
         self.abandon_silent(view, now);
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             self.pause_ms = (2 * self.pause_ms).min(PAUSE_MS_MAX);
-            let waiting = self.partitions.iter_mut().filter(|it| it.state == State::Unassigned);
+            let waiting =
+                self.partitions.iter_mut().filter(|progress| progress.state == State::Unassigned);
             waiting.for_each(|progress| progress.tried.clear());
         }
         let mut offers: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
@@ -259,7 +269,7 @@ impl Cover {
             };
             format!("{} {what}", view.name(node))
         });
-        incomplete(waiting.len(), &problems.collect::<Vec<_>>(), (0, 1))
+        incomplete(waiting.len(), &problems.collect::<Vec<_>>(), 0, 1)
     }
 
     fn hand_over(
@@ -291,7 +301,8 @@ impl Cover {
     fn abandon_silent(&mut self, view: &ShardView, now: Mono) {
         for (index, mut request) in std::mem::take(&mut self.requests) {
             let node = request.node;
-            let has_other = |&id: &PartitionId| self.untried(view, id).iter().any(|&it| it != node);
+            let has_other =
+                |&id: &PartitionId| self.untried(view, id).iter().any(|&other| other != node);
             let is_late = request.due <= now;
             let is_abandoned = !view.reaches(node)
                 || is_late
@@ -326,8 +337,9 @@ impl Cover {
                 view.replica_set(id)
                     .is_none_or(|set| !Quorum::new(view, self.one, &set).is_reachable(view))
             };
-            let reasons: Vec<String> = quorum.members().map(|it| view.unreachable(it)).collect();
-            return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, (0, 1)));
+            let reasons: Vec<String> =
+                quorum.members().map(|node| view.unreachable(node)).collect();
+            return Err(incomplete(self.ids().filter(is_lost).count(), &reasons, 0, 1));
         } else {
             self.retry_at.get_or_insert(now.plus_ms(self.pause_ms));
         }
@@ -349,15 +361,18 @@ impl Cover {
     }
 
     fn in_state(&self, state: State) -> impl Iterator<Item = PartitionId> + '_ {
-        self.ids().zip(&self.partitions).filter(move |(_, it)| it.state == state).map(|(id, _)| id)
+        self.ids()
+            .zip(&self.partitions)
+            .filter(move |(_, progress)| progress.state == state)
+            .map(|(id, _)| id)
     }
 
-    fn progress(&mut self, id: PartitionId) -> &mut Progress {
+    fn progress(&mut self, id: PartitionId) -> &mut PartitionSearch {
         &mut self.partitions[usize::from(id.0)]
     }
 }
 
-impl Progress {
+impl PartitionSearch {
     fn refuse(&mut self, node: NodeId, refusal: Refusal) {
         self.state = State::Unassigned;
         self.tried.push(node);
@@ -366,11 +381,7 @@ impl Progress {
 }
 
 /// The refusal of a search that would miss some partitions.
-pub(super) fn incomplete(
-    partitions: usize,
-    reasons: &[String],
-    (answered, needed): (u8, u8),
-) -> Fault {
+pub(super) fn incomplete(partitions: usize, reasons: &[String], answered: u8, needed: u8) -> Fault {
     let detail = format!(
         "{partitions} partition(s) cannot be searched: {}; retry, or set allow_partial to search \
          the others",

@@ -108,7 +108,8 @@ pub(crate) fn update(cx: &mut Context<'_>, feed: &mut IndexFeed) {
     let held: Vec<PartitionId> =
         ids.filter(|&id| cx.partitions.belongs_here(id) && layout.holds(me, id)).collect();
     let ready = || {
-        held.iter().filter_map(|&id| cx.partitions.owned(id).filter(|it| it.may(Duty::ServeReads)))
+        held.iter()
+            .filter_map(|&id| cx.partitions.owned(id).filter(|owned| owned.may(Duty::ServeReads)))
     };
     let partitions: BTreeSet<PartitionId> = ready().map(Partition::id).collect();
     let mut updates = Vec::new();

@@ -99,11 +99,11 @@ impl Freshness {
             return Fault::TimedOut;
         };
         let is_silent =
-            |node: &NodeId| self.answers.get(node).is_none_or(|it| !it.contains_key(id));
+            |node: &NodeId| self.answers.get(node).is_none_or(|answer| !answer.contains_key(id));
         let name = |node| format!("{} did not report its writes in time", view.name(node));
         let quorum = Quorum::new(view, self.consistency, replica_set);
         let reasons: Vec<String> = quorum.members().filter(is_silent).map(name).collect();
         let (answered, needed) = (quorum.members().count() - reasons.len(), quorum.size());
-        incomplete(self.open.len(), &reasons, (byte(answered), byte(needed)))
+        incomplete(self.open.len(), &reasons, byte(answered), byte(needed))
     }
 }

@@ -65,11 +65,14 @@ impl Checker {
         self.details = details;
         sorted.order_by(|(a, left), (b, right)| (a, &left.key).cmp(&(b, &right.key)));
         sorted.truncate(depth);
-        let scored = |it: Candidate| (Place::Score(Reverse(it.score)), it);
+        let scored = |candidate: Candidate| (Place::Score(Reverse(candidate.score)), candidate);
         sorted.extend(by_score([by_text, by_meaning], depth, order).into_iter().map(scored));
         let listed = sorted.len();
         let mut keys: BTreeSet<Key> = self.excluded.iter().cloned().collect();
-        self.queue = sorted.into_iter().filter(|(_, it)| keys.insert(it.key.clone())).collect();
+        self.queue = sorted
+            .into_iter()
+            .filter(|(_, candidate)| keys.insert(candidate.key.clone()))
+            .collect();
         // The index counts siblings, and the excluded key.
         self.result.total = total.saturating_sub(count(listed - self.queue.len()));
         self.queue.retain(|(_, candidate)| !self.examined.contains_key(&candidate.key));
@@ -112,12 +115,12 @@ impl Checker {
 
     /// Counts the bytes of values towards the limit of an answer. A head counts for its contents.
     pub(super) fn reserve(&mut self, live: &[Entry]) -> Result<(), Fault> {
-        let size = |entry: &Entry| match Head::of(entry).map(|it| it.inline_bytes(Kind::of(entry)))
-        {
-            None => entry.payload.len(),
-            Some(bytes) if bytes > HIT_COLLECTION_BYTES_MAX => INDEXED_BYTES_MAX,
-            Some(bytes) => bytes,
-        };
+        let size =
+            |entry: &Entry| match Head::of(entry).map(|head| head.inline_bytes(Kind::of(entry))) {
+                None => entry.payload.len(),
+                Some(bytes) if bytes > HIT_COLLECTION_BYTES_MAX => INDEXED_BYTES_MAX,
+                Some(bytes) => bytes,
+            };
         self.bytes += live.iter().map(size).sum::<usize>();
         if self.bytes > ANSWER_BYTES_MAX {
             let text = format!("the hits have more than {ANSWER_BYTES_MAX} bytes; lower the limit");
@@ -197,7 +200,8 @@ fn fused(by_text: Ranking, by_meaning: Ranking, embedder: Embedder) -> Vec<Candi
     for (list, percent) in
         [(by_text.best, 100 - meaning_percent), (by_meaning.best, meaning_percent)]
     {
-        let score = |candidate: Option<&Candidate>| i128::from(candidate.map_or(0, |it| it.score));
+        let score =
+            |candidate: Option<&Candidate>| i128::from(candidate.map_or(0, |found| found.score));
         let (high, low) = (score(list.first()), score(list.last()));
         for candidate in list {
             let weight = i128::from(SCORE_ONE / 100 * percent);

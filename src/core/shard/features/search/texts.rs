@@ -118,17 +118,20 @@ impl TextRead {
             .partitions
             .able_to(Duty::ServeReads, self.partition)
             .ok_or(Miss::Damaged)?
-            .filled(self.key.token, head);
+            .fill_context(self.key.token, head);
         let (mut next, mut members, mut size) = (Some(0), Vec::new(), Size::default());
         while let Some(from) = next.filter(|_| !size.exceeds(HIT_COLLECTION_BYTES_MAX)) {
             let numbers;
-            (numbers, next) = stored_numbers(cx.table, &self.key, (from, PAGE_KEYS_MAX));
+            (numbers, next) = stored_numbers(cx.table, &self.key, from, PAGE_KEYS_MAX);
             // Ask for all the cold ones before giving up.
-            let chunks: Vec<_> =
-                numbers.iter().map(|&it| self.record(cx, chunk_key(&self.key, it))).collect();
+            let chunks: Vec<_> = numbers
+                .iter()
+                .map(|&number| self.record(cx, chunk_key(&self.key, number)))
+                .collect();
             let chunks = chunks.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter();
-            let found =
-                members_in(&head, chunks, |it| it >= from && next.is_none_or(|end| it < end));
+            let found = members_in(&head, chunks, |number| {
+                number >= from && next.is_none_or(|end| number < end)
+            });
             size = size.plus(Size::of(&found));
             members.extend(found);
         }

@@ -44,7 +44,8 @@ impl EarlierBatchOp {
     pub(crate) fn begin(
         cx: &mut Context<'_>,
         origin: Origin,
-        (id, key): (RequestId, &Key),
+        id: RequestId,
+        key: &Key,
         left_ms: u32,
     ) -> Result<(), Fault> {
         let KeyPlacement { partition, replica_set } = cx.view.place(key)?;

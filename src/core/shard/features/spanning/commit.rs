@@ -37,7 +37,7 @@ type Shared<'a> = (&'a Subject, &'a mut Rounds);
 
 #[derive(Debug)]
 pub(super) struct Commit {
-    phase: Phase,
+    phase: CommitPhase,
     home: Home,
     /// The reply; `None` once the client has it.
     reply: Option<Reply>,
@@ -51,7 +51,7 @@ pub(super) struct Commit {
 
 /// The round that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum CommitPhase {
     Validating,
     Locking,
     Preparing { since: Mono },
@@ -61,7 +61,7 @@ enum Phase {
 }
 
 /// What follows a round in which every step has succeeded.
-pub(super) enum Progress {
+pub(super) enum CommitProgress {
     Waiting,
     /// The client gets this reply, while the next round is under way.
     Committed(Reply),
@@ -75,7 +75,8 @@ impl Commit {
     pub(super) fn begin(
         cx: &mut Context<'_>,
         (subject, rounds): Shared<'_>,
-        (mut plan, fetches): (Plan, &Fetches),
+        mut plan: Plan,
+        fetches: &Fetches,
         home: Home,
     ) -> Self {
         let stores_result = subject.has_given_id() && !matches!(plan.reply, Reply::Fault(_));
@@ -86,15 +87,15 @@ impl Commit {
             {
                 result.events = fetches.events();
             }
-            let (commit, shares) = Self::new(cx, rounds, plan, (home, Phase::Validating));
+            let (commit, shares) = Self::new(cx, rounds, plan, home, CommitPhase::Validating);
             commit.validate(cx, (subject, rounds), shares, fetches);
             return commit;
         }
         if !plan.shares.contains_key(&home.partition) {
             plan.lock(fetches, &subject.first);
         }
-        let phase = Phase::Preparing { since: cx.now.mono };
-        let (mut commit, shares) = Self::new(cx, rounds, plan, (home, phase));
+        let phase = CommitPhase::Preparing { since: cx.now.mono };
+        let (mut commit, shares) = Self::new(cx, rounds, plan, home, phase);
         commit.prepare(cx, (subject, rounds), shares);
         commit
     }
@@ -106,7 +107,7 @@ impl Commit {
         plan: Plan,
         home: Home,
     ) -> Self {
-        let (mut commit, shares) = Self::new(cx, rounds, plan, (home, Phase::Locking));
+        let (mut commit, shares) = Self::new(cx, rounds, plan, home, CommitPhase::Locking);
         commit.prepare(cx, (subject, rounds), shares);
         commit
     }
@@ -116,7 +117,8 @@ impl Commit {
         cx: &mut Context<'_>,
         rounds: &mut Rounds,
         Plan { reply, published, shares, .. }: Plan,
-        (home, phase): (Home, Phase),
+        home: Home,
+        phase: CommitPhase,
     ) -> (Self, BTreeMap<PartitionId, Share>) {
         rounds.release(cx, |partition| !shares.contains_key(&partition));
         let (reply, events, keys) = (Some(reply), Vec::new(), BTreeMap::new());
@@ -131,7 +133,7 @@ impl Commit {
         fetches: &Fetches,
     ) {
         let result = self.reply.as_ref().and_then(Evaluated::in_reply);
-        let is_blocked = result.is_some_and(|it| matches!(it.value, Value::Blocked(..)));
+        let is_blocked = result.is_some_and(|result| matches!(result.value, Value::Blocked(..)));
         for (partition, share) in shares {
             let keys: Vec<Key> = share.uses.into_keys().collect();
             let versions = keys.iter().map(|key| fetches.keys[key].version.clone()).collect();
@@ -147,10 +149,10 @@ impl Commit {
         (subject, rounds): Shared<'_>,
         shares: BTreeMap<PartitionId, Share>,
     ) {
-        let parts: Vec<_> = shares.into_iter().map(|(id, it)| (id, it.into_part())).collect();
+        let parts: Vec<_> = shares.into_iter().map(|(id, share)| (id, share.into_part())).collect();
         let keys = parts.iter().map(|(_, (keys, _))| keys.len()).sum();
-        rounds.allow_for(parts.len(), keys, parts.iter().map(|(_, (_, it))| it.bytes()).sum());
-        let is_locking = self.phase == Phase::Locking;
+        rounds.allow_for(parts.len(), keys, parts.iter().map(|(_, (_, part))| part.bytes()).sum());
+        let is_locking = self.phase == CommitPhase::Locking;
         let is_quick = rounds.work_ms() <= QUICK_WORK_MS_MAX;
         for (partition, (keys, part)) in parts {
             self.keys.insert(partition, keys.clone());
@@ -165,9 +167,9 @@ impl Commit {
             let action =
                 Action::Prepare { permit: rounds.permit(partition), home: self.home, part };
             let step = subject.step(rounds.attempt, keys, action);
-            if partition != self.home.partition
+            if planted(ExtraBug::CommitBeforePrepare)
+                && partition != self.home.partition
                 && !is_locking
-                && planted(ExtraBug::CommitBeforePrepare)
             {
                 rounds.send_unawaited(cx, partition, step);
             } else {
@@ -182,42 +184,49 @@ impl Commit {
         partition: PartitionId,
         mut events: Vec<(PartitionId, Dot)>,
     ) {
-        if matches!(self.phase, Phase::Validating | Phase::Deciding | Phase::Resolving) {
+        if matches!(
+            self.phase,
+            CommitPhase::Validating | CommitPhase::Deciding | CommitPhase::Resolving
+        ) {
             self.events.append(&mut events);
             rounds.on_released(partition);
         }
     }
 
-    pub(super) fn advance(&mut self, cx: &mut Context<'_>, shared: Shared<'_>) -> Progress {
+    pub(super) fn advance(&mut self, cx: &mut Context<'_>, shared: Shared<'_>) -> CommitProgress {
         match self.phase {
-            Phase::Validating => {
+            CommitPhase::Validating => {
                 cx.spanning.commits += u64::from(!matches!(self.reply, Some(Reply::Fault(_))));
-                Progress::Finished(self.take_reply())
+                CommitProgress::Finished(self.take_reply())
             }
-            Phase::Locking => Progress::Locked,
-            Phase::Preparing { .. } | Phase::Rechecking if shared.1.left_ms(cx.now.mono) == 0 => {
-                Progress::TooSlow
+            CommitPhase::Locking => CommitProgress::Locked,
+            CommitPhase::Preparing { .. } | CommitPhase::Rechecking
+                if shared.1.left_ms(cx.now.mono) == 0 =>
+            {
+                CommitProgress::TooSlow
             }
             // The other half is left for a decision that carries the home's part.
-            Phase::Preparing { since } if cx.now.mono.ms_since(since) > PREPARE_MS_MAX / 2 => {
+            CommitPhase::Preparing { since }
+                if cx.now.mono.ms_since(since) > PREPARE_MS_MAX / 2 =>
+            {
                 self.recheck(cx, shared)
             }
-            Phase::Preparing { .. } | Phase::Rechecking => self.decide(cx, shared),
-            Phase::Deciding => self.resolve(cx, shared),
-            Phase::Resolving => {
+            CommitPhase::Preparing { .. } | CommitPhase::Rechecking => self.decide(cx, shared),
+            CommitPhase::Deciding => self.resolve(cx, shared),
+            CommitPhase::Resolving => {
                 shared.1.tell(cx, self.home.partition, Action::Forget);
-                Progress::Finished(self.take_reply())
+                CommitProgress::Finished(self.take_reply())
             }
         }
     }
 
     /// Locks the home's key if that is still free, and otherwise has all versions compared again.
-    fn recheck(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+    fn recheck(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
         let (home, keys) = (self.home, &self.keys[&self.home.partition]);
         if let Some(part) = self.home_part.take_if(|_| has_plain_writes(cx, keys)) {
             let action = Action::Prepare { permit: rounds.permit(home.partition), home, part };
             rounds.ask(cx, home.partition, subject.step(rounds.attempt, keys.clone(), action));
-            return Progress::Waiting;
+            return CommitProgress::Waiting;
         }
         for (&partition, keys) in &self.keys {
             if has_plain_writes(cx, keys) {
@@ -231,11 +240,11 @@ impl Commit {
                 );
             }
         }
-        self.phase = Phase::Rechecking;
-        Progress::Waiting
+        self.phase = CommitPhase::Rechecking;
+        CommitProgress::Waiting
     }
 
-    fn decide(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+    fn decide(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
         let home = self.home.partition;
         let keys = self.keys.remove(&home).expect("the home takes part");
         let action = Action::Commit {
@@ -245,11 +254,11 @@ impl Commit {
             result: self.reply.as_ref().map(encode).unwrap_or_default(),
         };
         rounds.ask(cx, home, subject.step(rounds.attempt, keys, action));
-        self.phase = Phase::Deciding;
-        Progress::Waiting
+        self.phase = CommitPhase::Deciding;
+        CommitProgress::Waiting
     }
 
-    fn resolve(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> Progress {
+    fn resolve(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
         cx.spanning.commits += 1;
         let waits = rounds.work_ms() > QUICK_WORK_MS_MAX || must_be_applied(cx, subject, rounds);
         let reply = if waits { None } else { self.take_reply() };
@@ -260,8 +269,8 @@ impl Commit {
             let step = Step::new(rounds.attempt, Action::Resolve(Resolution::Commit));
             rounds.ask(cx, partition, Step { keys, ..step });
         }
-        self.phase = Phase::Resolving;
-        reply.map_or(Progress::Waiting, Progress::Committed)
+        self.phase = CommitPhase::Resolving;
+        reply.map_or(CommitProgress::Waiting, CommitProgress::Committed)
     }
 
     /// The reply after a step has failed, if it is too late to abort.
@@ -272,16 +281,20 @@ impl Commit {
         is_unknown: bool,
     ) -> Option<Reply> {
         let detail = match self.phase {
-            Phase::Resolving if self.reply.is_some() && !must_be_applied(cx, subject, rounds) => {
+            CommitPhase::Resolving
+                if self.reply.is_some() && !must_be_applied(cx, subject, rounds) =>
+            {
                 return self.take_reply();
             }
-            Phase::Deciding if is_unknown => "the partition of its first key did not confirm it",
-            Phase::Resolving => "it is committed, but a partition has not applied it in time",
-            Phase::Validating
-            | Phase::Locking
-            | Phase::Preparing { .. }
-            | Phase::Rechecking
-            | Phase::Deciding => {
+            CommitPhase::Deciding if is_unknown => {
+                "the partition of its first key did not confirm it"
+            }
+            CommitPhase::Resolving => "it is committed, but a partition has not applied it in time",
+            CommitPhase::Validating
+            | CommitPhase::Locking
+            | CommitPhase::Preparing { .. }
+            | CommitPhase::Rechecking
+            | CommitPhase::Deciding => {
                 return None;
             }
         };
@@ -304,7 +317,8 @@ fn has_plain_writes(cx: &Context<'_>, keys: &[Key]) -> bool {
 
 /// Whether the client may go on to read in a way that does not wait for intents.
 fn must_be_applied(cx: &Context<'_>, subject: &Subject, rounds: &Rounds) -> bool {
-    let mut indexes = cx.view.layout().into_iter().flat_map(|it| it.extension.indexes.enabled());
+    let mut indexes =
+        cx.view.layout().into_iter().flat_map(|layout| layout.extension.indexes.enabled());
     rounds.request.session.is_some()
         || !Demand::of_write(&rounds.request).is_simple_majority()
         || indexes.any(|(bucket, _)| bucket == subject.first.bucket)

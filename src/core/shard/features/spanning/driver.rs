@@ -7,7 +7,7 @@
 
 use rand::RngExt;
 
-use super::commit::{Commit, Progress, with_events};
+use super::commit::{Commit, CommitProgress, with_events};
 use super::evaluation::{Plan, evaluate};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
@@ -143,7 +143,8 @@ impl SpanningOp {
             let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
             *command
         };
-        let time = registration.as_ref().map_or_else(|| cx.timestamp(), |it| it.since.time);
+        let time =
+            registration.as_ref().map_or_else(|| cx.timestamp(), |blocked| blocked.since.time);
         let age = Arrival { time, serial: cx.random.random() };
         if let Some(registration) = &mut registration {
             registration.tokens.sort_unstable();
@@ -269,7 +270,9 @@ impl SpanningOp {
                     self.subject.wanted = Wanted::Values;
                     return self.begin_attempt(cx);
                 }
-                if matches!(&self.subject.command, Command::Transaction(it) if it.has_script) {
+                if let Command::Transaction(transaction) = &self.subject.command
+                    && transaction.has_script
+                {
                     let used = ran.shares.values().flat_map(|share| share.uses.keys());
                     self.guesses = used.cloned().collect();
                 }
@@ -287,7 +290,7 @@ impl SpanningOp {
         let commit = if matches!(self.goal, Goal::Lock) {
             Commit::lock(cx, shared, plan, home)
         } else {
-            Commit::begin(cx, shared, (plan, fetches), home)
+            Commit::begin(cx, shared, plan, fetches, home)
         };
         self.stage = Stage::Committing(Box::new(commit));
         self.advance(cx)
@@ -295,16 +298,16 @@ impl SpanningOp {
 
     fn commit(mut self: Box<Self>, cx: &mut Context<'_>, mut commit: Box<Commit>) -> Next<Self> {
         match commit.advance(cx, (&self.subject, &mut self.rounds)) {
-            Progress::Waiting => {}
-            Progress::Committed(reply) => self.answer(cx, reply),
-            Progress::Finished(reply) => {
+            CommitProgress::Waiting => {}
+            CommitProgress::Committed(reply) => self.answer(cx, reply),
+            CommitProgress::Finished(reply) => {
                 if let Some(reply) = reply {
                     self.answer(cx, reply);
                 }
                 return None;
             }
-            Progress::Locked => return self.try_again(cx, Goal::Run),
-            Progress::TooSlow => return self.on_setback(cx, Setback::Conflict),
+            CommitProgress::Locked => return self.try_again(cx, Goal::Run),
+            CommitProgress::TooSlow => return self.on_setback(cx, Setback::Conflict),
         }
         self.stage = Stage::Committing(commit);
         self.advance(cx)
@@ -313,7 +316,7 @@ impl SpanningOp {
     fn on_setback(mut self: Box<Self>, cx: &mut Context<'_>, setback: Setback) -> Next<Self> {
         if let Stage::Committing(commit) = &mut self.stage {
             let is_unknown =
-                matches!(&setback, Setback::Failed(it) if it.outcome() != Outcome::Refused);
+                matches!(&setback, Setback::Failed(fault) if fault.outcome() != Outcome::Refused);
             let shared = (&self.subject, &mut self.rounds);
             if let Some(reply) = commit.irrevocable_reply(cx, shared, is_unknown) {
                 // The leaders finish the transaction.
@@ -398,7 +401,11 @@ impl SpanningOp {
 
 /// The time of the leaders, and a time for scripts that is not before it.
 fn start_time(cx: &mut Context<'_>, command: &Command, unix_ms: u64) -> (u64, u64) {
-    let commands = if let Command::Transaction(it) = command { it.statements.len() } else { 0 };
+    let commands = if let Command::Transaction(transaction) = command {
+        transaction.statements.len()
+    } else {
+        0
+    };
     let now = Now { unix_ms: unix_ms.max(cx.now.unix_ms), ..cx.now };
     (unix_ms, cx.clocks.script_time_us(now, commands))
 }

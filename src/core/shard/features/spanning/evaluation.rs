@@ -69,7 +69,7 @@ impl Plan {
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.shares.values().flat_map(|it| it.uses.values()).any(|it| it.change.is_some())
+        self.shares.values().flat_map(|share| share.uses.values()).any(|used| used.change.is_some())
     }
 
     /// Makes a key take part, whatever it holds.
@@ -104,16 +104,17 @@ pub(super) fn evaluate(
         return Some(Plan::reading_all(fetches, read_many(fetches, keys)));
     }
     // Only the leader of a key decides that it has expired.
-    let values = fetches.keys.values().flat_map(|it| &it.value);
-    let unix_ms = values.filter_map(|it| it.expiry_ms.checked_sub(1)).fold(unix_ms, u64::min);
+    let values = fetches.keys.values().flat_map(|fetched| &fetched.value);
+    let unix_ms = values.filter_map(|value| value.expiry_ms.checked_sub(1)).fold(unix_ms, u64::min);
     let page_bytes = cx.partitions.chunked.page_bytes.unwrap_or(COLLECTION_PAGE_BYTES);
-    let transaction = if let Command::Transaction(it) = command { Some(it) } else { None };
+    let transaction =
+        if let Command::Transaction(transaction) = command { Some(transaction) } else { None };
     let environment = Environment {
         unix_ms,
         time_us,
         seed,
         feature_level: cx.view.layout().map_or(u32::MAX, |layout| layout.feature_level),
-        value_bytes_max: transaction.map_or(u64::MAX, |it| it.value_bytes_max),
+        value_bytes_max: transaction.map_or(u64::MAX, |transaction| transaction.value_bytes_max),
         page_bytes: Some(page_bytes),
         spent_steps: 0,
     };
@@ -138,7 +139,7 @@ pub(super) fn evaluate(
         }
         Err(Stop::Missing(mut keys)) => {
             if let Some(script) = transaction.filter(|_| 2 * keys.len() < reach.keys) {
-                keys.append(&mut guess_keys(cx, (script, environment), fetches, reach));
+                keys.append(&mut guess_keys(cx, script, environment, fetches, reach));
             }
             fetches.want_missing(keys)
         }
@@ -154,8 +155,9 @@ pub(super) fn evaluate(
 }
 
 fn read_many(fetches: &Fetches, keys: &[Key]) -> Reply {
-    let entries = keys.iter().filter_map(|key| fetches.reads.get(key)).flat_map(|it| &it.siblings);
-    if entries.map(|it| it.payload.len()).sum::<usize>() > ANSWER_BYTES_MAX {
+    let entries =
+        keys.iter().filter_map(|key| fetches.reads.get(key)).flat_map(|read| &read.siblings);
+    if entries.map(|entry| entry.payload.len()).sum::<usize>() > ANSWER_BYTES_MAX {
         return Reply::Fault(answer_too_long());
     }
     let items = keys.iter().map(|key| (key.clone(), fetches.reads.get(key).cloned())).collect();
@@ -180,7 +182,8 @@ fn run_command(
         events: Vec::new(),
     };
     Ok(if matches!(command, Command::DeleteMany { .. }) {
-        let existing = fetches.keys.values().filter(|it| absent_at(&it.version).is_none());
+        let existing =
+            fetches.keys.values().filter(|fetched| absent_at(&fetched.version).is_none());
         Plan::reading_all(fetches, written(existing.count()))
     } else {
         Plan::new(written(command.keys().count()))
@@ -193,10 +196,12 @@ impl Run<'_, '_> {
         let source = &mut |id| fetches.page(id, &mut self.cold);
         let view = self.cx.view;
         let buckets = |id| view.upgraded_layout(Capability::Consensus, "MOVE")?.destination(id);
+        let may_rerun =
+            matches!(command, Command::Transaction(transaction) if has_only_scripts(transaction));
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)
-            .with_reruns(matches!(command, Command::Transaction(it) if has_only_scripts(it)))
+            .with_reruns(may_rerun)
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = run_command(&mut keyspace, command, fetches);
         let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;

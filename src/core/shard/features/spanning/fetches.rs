@@ -51,7 +51,9 @@ struct Need {
 
 impl FetchedKey {
     pub(super) fn stored(&self) -> Option<Stored> {
-        self.value.as_ref().map(|it| Stored::new(it.kind, it.payload.clone(), it.expiry_ms))
+        self.value
+            .as_ref()
+            .map(|value| Stored::new(value.kind, value.payload.clone(), value.expiry_ms))
     }
 }
 
@@ -67,13 +69,17 @@ impl Fetches {
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = (&Key, Option<Stored>)> {
-        self.keys.iter().map(|(key, it)| (key, it.stored()))
+        self.keys.iter().map(|(key, fetched)| (key, fetched.stored()))
     }
 
     /// The writes that made the keys what they are.
     pub(super) fn events(&self) -> Vec<(PartitionId, Dot)> {
-        let events = self.keys.iter().flat_map(|(key, it)| {
-            it.version.iter().filter(|dot| dot.seq > 0).map(move |&dot| (self.partition(key), dot))
+        let events = self.keys.iter().flat_map(|(key, fetched)| {
+            fetched
+                .version
+                .iter()
+                .filter(|dot| dot.seq > 0)
+                .map(move |&dot| (self.partition(key), dot))
         });
         events.collect()
     }
@@ -134,19 +140,19 @@ impl Fetches {
             }
         }
         for (key, read) in need.keys.iter().zip(fetched.reads) {
-            self.bytes += read.siblings.iter().map(|it| it.payload.len()).sum::<usize>();
+            self.bytes += read.siblings.iter().map(|entry| entry.payload.len()).sum::<usize>();
             self.reads.insert(key.clone(), read);
         }
         for (version, value) in fetched.keys {
             let Some(key) = need.keys.pop_first() else { break };
-            self.bytes += key.bytes.len() + value.as_ref().map_or(0, |it| it.payload.len());
+            self.bytes += key.bytes.len() + value.as_ref().map_or(0, |value| value.payload.len());
             let value = value.map(|value| self.with_alias(&key, value));
             self.keys.insert(key, FetchedKey { version, value });
         }
         for (id, page) in fetched.pages {
             need.pages.remove(&id);
             self.bytes += page.as_ref().map_or(0, Bytes::len);
-            self.pages.insert((partition, id), page.map(|it| StoredPage::decode(id, it)));
+            self.pages.insert((partition, id), page.map(|bytes| StoredPage::decode(id, bytes)));
         }
         if !need.keys.is_empty() || !need.pages.is_empty() {
             self.needs.insert(partition, need);

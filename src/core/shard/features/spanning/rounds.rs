@@ -150,7 +150,7 @@ impl Rounds {
         self.queued_at = now;
         let Some(intent) = intent else { return Ok(()) };
         let obstacle = &mut self.participants.entry(partition).or_default().obstacle;
-        obstacle.take_if(|it| it.0 != intent);
+        obstacle.take_if(|obstacle| obstacle.0 != intent);
         let stopped_ms = now.ms_since(obstacle.get_or_insert((intent, now)).1);
         if stopped_ms < self.limit_ms(SPANNING_TIMEOUT_MS) {
             Ok(())
@@ -226,7 +226,7 @@ impl Rounds {
         self.sent_bytes += bytes;
         self.participants.entry(partition).or_default().sent_bytes += bytes;
         match self.copies(cx, partition, step.is_write()) {
-            Ok(copies) => submit_step(cx, origin, (partition, self.left_ms(now)), step, copies),
+            Ok(copies) => submit_step(cx, origin, partition, self.left_ms(now), step, copies),
             Err(fault) => cx.fail(origin, fault),
         }
     }
@@ -241,7 +241,7 @@ impl Rounds {
         let step = Step { patience_ms, ..step };
         let left_ms = cx.latency.request_timeout_ms(WRITE_TIMEOUT_MS).max(patience_ms);
         let origin = cx.origin_of(self.operation, UNAWAITED);
-        submit_step(cx, origin, (partition, left_ms), step, Copies::Any(1));
+        submit_step(cx, origin, partition, left_ms, step, Copies::Any(1));
     }
 
     /// The partition that has answered, unless nobody waits for that step.
@@ -260,7 +260,7 @@ impl Rounds {
     }
 
     pub(super) fn permit(&self, partition: PartitionId) -> Permit {
-        self.participants.get(&partition).map(|it| it.permit).unwrap_or_default()
+        self.participants.get(&partition).map(|participant| participant.permit).unwrap_or_default()
     }
 
     pub(super) fn set_permit(&mut self, partition: PartitionId, permit: Permit) {
@@ -271,7 +271,10 @@ impl Rounds {
     pub(super) fn neglected(&self, cx: &Context<'_>) -> Vec<PartitionId> {
         let ms_max = self.patience_ms(cx) / 3;
         let is_due = |at| cx.now.mono.ms_since(at) > ms_max;
-        let due = self.participants.iter().filter(|(_, it)| it.contacted.is_some_and(is_due));
+        let due = self
+            .participants
+            .iter()
+            .filter(|(_, participant)| participant.contacted.is_some_and(is_due));
         due.map(|(&partition, _)| partition).collect()
     }
 
@@ -286,27 +289,30 @@ impl Rounds {
         cx: &mut Context<'_>,
         is_chosen: impl Fn(PartitionId) -> bool,
     ) {
-        let chosen: Vec<_> = self.participants.extract_if(.., |&it, _| is_chosen(it)).collect();
+        let chosen: Vec<_> = self.participants.extract_if(.., |&id, _| is_chosen(id)).collect();
         for (partition, _) in chosen {
             self.tell(cx, partition, Action::Resolve(Resolution::Abort));
         }
     }
 
     pub(super) fn may_have_intents(&self) -> bool {
-        self.attempt.number > 0 && self.participants.values().any(|it| it.may_have_intent)
+        self.attempt.number > 0
+            && self.participants.values().any(|participant| participant.may_have_intent)
     }
 
     /// Drops the intents, and keeps the reservations.
     pub(super) fn drop_intents(&mut self, cx: &mut Context<'_>) {
-        for (&partition, _) in self.participants.iter().filter(|(_, it)| it.may_have_intent) {
+        for (&partition, _) in
+            self.participants.iter().filter(|(_, participant)| participant.may_have_intent)
+        {
             self.tell(cx, partition, Action::Resolve(Resolution::Retry));
         }
-        self.participants.values_mut().for_each(|it| it.may_have_intent = false);
+        self.participants.values_mut().for_each(|participant| participant.may_have_intent = false);
     }
 
     pub(super) fn next_attempt(&mut self) {
         self.attempt.number += 1;
-        self.participants.values_mut().for_each(|it| it.contacted = None);
+        self.participants.values_mut().for_each(|participant| participant.contacted = None);
     }
 
     /// Restarts the timeout for the steps that follow the reply to the client.

@@ -29,7 +29,8 @@ pub(super) struct Reach {
 
 pub(super) fn guess_keys(
     cx: &mut Context<'_>,
-    (transaction, environment): (&Transaction, Environment),
+    transaction: &Transaction,
+    environment: Environment,
     fetches: &Fetches,
     reach: Reach,
 ) -> Vec<Key> {

@@ -26,8 +26,11 @@ pub(super) struct Subject {
 impl Subject {
     /// The command has at least one key.
     pub(super) fn new(cx: &mut Context<'_>, request: &Request, command: Command) -> Self {
-        let named =
-            if let Command::Transaction(it) = &command { first_named_key(it) } else { None };
+        let named = if let Command::Transaction(transaction) = &command {
+            first_named_key(transaction)
+        } else {
+            None
+        };
         let first = named.or_else(|| command.keys().next().cloned()).expect("it has a key");
         let name = command.is_write().then(|| {
             let given = request.request_id.filter(|id| id.is_given());
@@ -73,8 +76,10 @@ impl Subject {
 
     /// A step that checks those of its keys that the client watches.
     pub(super) fn step(&self, id: AttemptId, keys: Vec<Key>, action: Action) -> Step {
-        let all = self.transaction().map_or(&[][..], |it| &it.watched);
-        let indexes = keys.iter().filter_map(|key| all.binary_search_by(|it| it.0.cmp(key)).ok());
+        let all = self.transaction().map_or(&[][..], |transaction| &transaction.watched);
+        let indexes = keys
+            .iter()
+            .filter_map(|key| all.binary_search_by(|(watched, _)| watched.cmp(key)).ok());
         let watched = indexes.map(|index| all[index].clone()).collect();
         let step = Step { keys, watched, ..Step::new(id, action) };
         Step { request: self.name.filter(|_| step.is_write()), ..step }
@@ -84,7 +89,8 @@ impl Subject {
     pub(super) fn registration_for(&self, keys: &[Key]) -> Option<Registration> {
         let whole = self.registration.as_ref()?;
         let tokens = keys.iter().map(|key| key.token);
-        let tokens: Vec<_> = tokens.filter(|it| whole.tokens.binary_search(it).is_ok()).collect();
+        let tokens: Vec<_> =
+            tokens.filter(|token| whole.tokens.binary_search(token).is_ok()).collect();
         (!tokens.is_empty()).then_some(Registration { tokens, ..*whole })
     }
 }

@@ -223,7 +223,9 @@ impl Listener {
             self.readers.flush_followers();
         }
         let now = cx.now.mono;
-        for (origin, _) in self.waiters.extract_if(.., |it| is_covered || it.1 <= now) {
+        for (origin, _) in
+            self.waiters.extract_if(.., |(_, deadline)| is_covered || *deadline <= now)
+        {
             self.has_gap |= !is_covered;
             cx.answer(origin, Seq(0), Evaluated::of(Value::ok()).into_reply());
         }

@@ -70,8 +70,13 @@ impl Tracking {
         Ok(())
     }
 
-    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, it: TrackingMessage) {
-        let TrackingMessage { from_shard, to_shard, generation, number, body } = it;
+    pub(crate) fn on_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        message: TrackingMessage,
+    ) {
+        let TrackingMessage { from_shard, to_shard, generation, number, body } = message;
         if to_shard != cx.id.0 || cx.view.me().is_none() {
             return;
         }

@@ -78,9 +78,12 @@ impl Readers {
     /// Tells the followers of a key, and the readers whose reads began by `latest`.
     pub(super) fn invalidate(&mut self, change: &KeyChange, latest: Mono) {
         let watches = self.watches.range(all_readers(change.token));
-        let readers = watches.filter(|(_, (since, _))| *since <= latest).map(|(it, _)| it.1);
+        let readers = watches.filter(|(_, (since, _))| *since <= latest).map(|(watch, _)| watch.1);
         let followers = change.name.iter().flat_map(|(_, name)| {
-            self.followers.iter().filter(|(_, it)| it.matches(name)).map(|(&reader, _)| reader)
+            self.followers
+                .iter()
+                .filter(|(_, follower)| follower.matches(name))
+                .map(|(&reader, _)| reader)
         });
         for reader in readers.chain(followers) {
             let told = self.invalidations.entry(reader).or_insert(Invalidation::Keys(Vec::new()));
@@ -95,7 +98,8 @@ impl Readers {
     }
 
     pub(super) fn flush_followers(&mut self) {
-        self.invalidations.extend(self.followers.keys().map(|&it| (it, Invalidation::Everything)));
+        self.invalidations
+            .extend(self.followers.keys().map(|&client| (client, Invalidation::Everything)));
     }
 
     /// Forgets all keys, without telling the reporters.

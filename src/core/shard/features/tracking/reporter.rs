@@ -45,13 +45,19 @@ impl Reporter {
         self.due.map_or(0, |_| RecentChanges::BYTES + self.watched * TOKEN_BYTES)
     }
 
-    pub(super) fn on_update(&mut self, cx: &mut Context<'_>, from: Peer, number: u64, it: Update) {
+    pub(super) fn on_update(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Peer,
+        number: u64,
+        update: Update,
+    ) {
         let (now, watched_max) = (cx.now.mono, cx.memory.tracking_bytes() / TOKEN_BYTES);
         let until = now.plus_ms(LEASE_MS);
         self.due.get_or_insert(until);
         let new = || Grant { id: cx.random.random(), until, ..Grant::default() };
         let grant = self.grants.entry(from).or_insert_with(new);
-        grant.updates.add(number, it);
+        grant.updates.add(number, update);
         let mut has_new_prefixes = false;
         while let Some(Update { tokens, prefixes }) = grant.updates.take() {
             let (recent, mut report) = (recent(cx), Report::default());
@@ -69,7 +75,7 @@ impl Reporter {
                     report.changes.push(KeyChange::of(token));
                 }
             }
-            if let Some(prefixes) = prefixes.filter(|it| *it != grant.prefixes) {
+            if let Some(prefixes) = prefixes.filter(|prefixes| *prefixes != grant.prefixes) {
                 (grant.prefixes, has_new_prefixes) = (prefixes, true);
             }
             grant.until = until;
@@ -97,7 +103,7 @@ impl Reporter {
         for changes in mem::take(&mut recent(cx).wanted).chunks(MESSAGE_KEYS_MAX) {
             for (&listener, grant) in &mut self.grants {
                 let changes: Vec<_> =
-                    changes.iter().filter(|it| grant.covers(it)).cloned().collect();
+                    changes.iter().filter(|change| grant.covers(change)).cloned().collect();
                 if !changes.is_empty() {
                     sometimes!("a change of a tracked key was reported");
                     grant.send(cx, listener, Report { changes, ..Report::default() });
@@ -105,7 +111,9 @@ impl Reporter {
             }
         }
         if due <= now {
-            while let Some((&listener, _)) = self.grants.iter().find(|(_, it)| it.until <= now) {
+            while let Some((&listener, _)) =
+                self.grants.iter().find(|(_, grant)| grant.until <= now)
+            {
                 self.end(cx, listener);
             }
             self.due = self.grants.values().map(|grant| grant.until).min();

@@ -56,7 +56,8 @@ impl Owners {
         if !self.counts.is_empty() {
             records.iter().for_each(|record| self.counts.on_put(record.key.token));
         }
-        let matters = |it: &Record| it.key.bucket == CHUNK_BUCKET || it.object.has_parts();
+        let matters =
+            |record: &Record| record.key.bucket == CHUNK_BUCKET || record.object.has_parts();
         if !self.known.is_empty() || records.iter().any(|record| matters(record)) {
             records.iter().for_each(|record| self.track_head(record));
             records.iter().for_each(|record| self.track_chunk(record));
@@ -72,7 +73,7 @@ impl Owners {
 
     fn track_head(&mut self, Record { key, object, .. }: &Record) {
         if !self.known.contains_key(key)
-            && !object.entries.iter().any(|it| is_span(it) || is_cut(it))
+            && !object.entries.iter().any(|entry| is_span(entry) || is_cut(entry))
         {
             return;
         }

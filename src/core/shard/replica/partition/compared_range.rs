@@ -37,8 +37,10 @@ impl Comparison {
 
     /// The context that applies to this token's keys in addition to the partition clock.
     pub(crate) fn known_of(&self, token: Token) -> Option<&VersionVector> {
-        let counts = self.is_merged(token) || planted(Bug::ComparedTooEarly);
-        counts.then_some(&self.known)
+        if planted(Bug::ComparedTooEarly) {
+            return Some(&self.known);
+        }
+        self.is_merged(token).then_some(&self.known)
     }
 
     /// Records a write to a key.

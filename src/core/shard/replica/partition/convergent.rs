@@ -16,7 +16,8 @@ impl Partition {
     /// same step.
     pub(crate) fn rewrite(
         &mut self,
-        (key, stored): (Key, &Object),
+        key: Key,
+        stored: &Object,
         change: impl FnOnce(&mut Vec<Entry>, &mut dyn FnMut() -> Dot) -> bool,
     ) -> Option<Box<Record>> {
         let (mut object, mut dots) = (stored.clone(), Dots::new());
@@ -25,13 +26,14 @@ impl Partition {
         } else if dots.is_empty() {
             self.add_dot(&mut dots);
         }
-        Some(self.led_record((key, stored), object, dots))
+        Some(self.led_record(key, stored, object, dots))
     }
 
     /// The record of an object that replaces `stored`, by the events that were just minted.
     pub(crate) fn led_record(
         &mut self,
-        (key, stored): (Key, &Object),
+        key: Key,
+        stored: &Object,
         mut object: Object,
         dots: Dots,
     ) -> Box<Record> {
@@ -52,7 +54,7 @@ impl Partition {
     /// Adds to a record the resets for those of the `deleted` entries that it has removed.
     fn add_resets(&mut self, record: &mut Record, deleted: &[Entry], time: (Hlc, u64)) {
         let Record { object, dots, removed, .. } = record;
-        let is_gone = |it: &&Entry| has_runs(it) && removed.binary_search(&it.dot).is_ok();
+        let is_gone = |entry: &&Entry| has_runs(entry) && removed.binary_search(&entry.dot).is_ok();
         let gone = deleted.iter().filter(is_gone).cloned().collect();
         record_resets(&mut object.entries, gone, time, || self.add_dot(dots));
     }
@@ -62,11 +64,13 @@ impl Partition {
     pub(crate) fn keep_resets(
         &mut self,
         record: &mut Record,
-        (before, spans): (&Object, &Spans),
+        before: &Object,
+        spans: &Spans,
         time: (Hlc, u64),
     ) {
         let is_continued = |old: &Entry| record.object.values().any(|new| new.path == old.path);
-        let deleted = before.values().filter(|it| !spans.is_live(it.dot) && is_continued(it));
+        let deleted =
+            before.values().filter(|entry| !spans.is_live(entry.dot) && is_continued(entry));
         let deleted: Vec<Entry> = deleted.cloned().collect();
         if self.may(Duty::Purge) && self.may(Duty::LeadWrite) && !deleted.is_empty() {
             self.add_resets(record, &deleted, time);
@@ -102,7 +106,7 @@ impl Partition {
 
     /// The result for a convergent write that is known to be applied. It is replicated again.
     pub(crate) fn repeat_parts(&self, key: Key, stored: Object, stamp: Stamp) -> Minted {
-        let object = self.filled(key.token, stored);
+        let object = self.fill_context(key.token, stored);
         let siblings = usize::from(object.has_value());
         let item = ReplicaItem { key, object, dots: vec![stamp.dot], stamp: Some(stamp) };
         Minted::plain(

@@ -55,14 +55,15 @@ impl Doubt {
     pub(crate) fn concerns(&self, owned: &Partition, token: Option<Token>) -> bool {
         let is_open = |entry: &LogEntry| {
             owned.clock().base_of(entry.head.last.actor) < entry.head.last.seq
-                && token.is_none_or(|token| entry.items.iter().any(|it| it.key.token == token))
+                && token.is_none_or(|token| entry.items.iter().any(|item| item.key.token == token))
         };
+        if planted(ExtraBug::ReadIgnoresVote) || planted(Bug::LogReplyBeforeApplied) {
+            return false;
+        }
         // The first write of a log is acknowledged only once a majority has applied it.
         (self.is_total || self.entry.as_deref().is_some_and(is_open))
             && owned.may(Duty::Vote)
             && owned.clock().newest_log_actor().is_some()
-            && !planted(ExtraBug::ReadIgnoresVote)
-            && !planted(Bug::LogReplyBeforeApplied)
     }
 
     pub(crate) fn holds_up(&self, owned: &Partition, read: &Message) -> bool {

@@ -22,8 +22,10 @@ impl DroppedHeads {
     /// Notes the collections that a key has among the versions `before`, but not `after`.
     #[inline]
     pub(super) fn note(&mut self, key: &Key, before: &[Entry], after: &[Entry]) {
-        for Head { generation, .. } in before.iter().filter(|it| it.tag != 0).filter_map(Head::of) {
-            if after.iter().filter_map(Head::of).all(|it| it.generation != generation) {
+        for Head { generation, .. } in
+            before.iter().filter(|entry| entry.tag != 0).filter_map(Head::of)
+        {
+            if after.iter().filter_map(Head::of).all(|head| head.generation != generation) {
                 // The name is a slice of its request, which may be long.
                 self.extend([(
                     generation,

@@ -50,7 +50,8 @@ impl ExpirySchedule {
 
     /// Schedules the purge of the metadata that is due after `unix_ms`.
     pub(crate) fn schedule_metadata(&mut self, token: Token, object: &Object, unix_ms: u64) {
-        let times = idle_metadata(object).into_iter().map(|it| idle_since_ms(it) + EXPIRED_KEPT_MS);
+        let times =
+            idle_metadata(object).into_iter().map(|entry| idle_since_ms(entry) + EXPIRED_KEPT_MS);
         if let Some(at_ms) = times.filter(|&at_ms| at_ms > unix_ms).min() {
             self.schedule(token, at_ms);
         }

@@ -68,7 +68,7 @@ impl Guards {
             Keys::All => true,
         };
         self.is_forgotten()
-            || self.open.as_deref().filter(|it| it.number <= number).is_some_and(covers)
+            || self.open.as_deref().filter(|guard| guard.number <= number).is_some_and(covers)
     }
 
     /// Locks every key until the log has answered a barrier of this start.
@@ -97,7 +97,8 @@ impl Guards {
 
     #[inline]
     pub(super) fn on_entry(&mut self, ballot: Ballot, head: &Head) {
-        if let Some(guard) = self.open.as_mut().filter(|it| it.position == (ballot, head.id.index))
+        if let Some(guard) =
+            self.open.as_mut().filter(|guard| guard.position == (ballot, head.id.index))
         {
             guard.last = Some(head.last);
         }
@@ -107,7 +108,9 @@ impl Guards {
     /// known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
         let has_applied = |dot: Dot| clock.base_of(dot.actor) >= dot.seq;
-        self.open.take_if(|it| applied >= Some(it.position) || it.last.is_some_and(has_applied));
+        self.open.take_if(|guard| {
+            applied >= Some(guard.position) || guard.last.is_some_and(has_applied)
+        });
     }
 }
 

@@ -177,7 +177,7 @@ impl Cluster {
         let is_quiet = (0..10).any(|_| {
             round.as_flattened().iter().filter(|&&(index, step)| self.run(index, step)).count() == 0
         });
-        let [a, b, c] = self.stored.each_ref().map(|it| it.values().collect::<Vec<_>>());
+        let [a, b, c] = self.stored.each_ref().map(|object| object.values().collect::<Vec<_>>());
         assert!(is_quiet && a == b && b == c, "no convergence: {self:?}");
     }
 
@@ -199,22 +199,22 @@ fn mint(replica: &mut Partition, stored: Object, write: Write) -> Option<Record>
 }
 
 fn edit_parts(replica: &mut Partition, stored: &Object, step: Step) -> Option<Record> {
-    let record = replica.rewrite((key(), stored), |entries, next_dot| {
+    let record = replica.rewrite(key(), stored, |entries, next_dot| {
         let mut part = |tag, expiry_ms| Entry {
             expiry_ms,
             tag,
             ..Entry::register(next_dot(), Hlc(1), Bytes::new())
         };
-        match (step, entries.iter().position(|it| !it.is_metadata())) {
+        match (step, entries.iter().position(|entry| !entry.is_metadata())) {
             (Add, _) => entries.push(part(PART_TAG_MIN, stored.joint_expiry_ms())),
             (_, None) => return false,
             (Extend(at_ms), _) => {
-                entries.retain(|it| it.tag != EXPIRY_TAG);
+                entries.retain(|entry| entry.tag != EXPIRY_TAG);
                 entries.push(part(EXPIRY_TAG, at_ms));
             }
             (_, Some(member)) => drop(entries.remove(member)),
         }
-        entries.sort_by_key(|it| it.dot);
+        entries.sort_by_key(|entry| entry.dot);
         true
     });
     record.map(|record| *record)

@@ -87,7 +87,8 @@ impl Locks {
     /// Whether one of these keys still has a lock from when [`Locks::newest`] was `number`.
     pub(crate) fn cover_up_to(&self, keys: Keys, number: u64) -> bool {
         self.guards.cover_up_to(keys, number)
-            || self.holders.iter().filter(|it| it.number <= number).any(|holder| match keys {
+            || self.holders.iter().filter(|holder| holder.number <= number).any(|holder| match keys
+            {
                 Keys::At(token) => holder.at(token).next().is_some(),
                 Keys::Of(bucket) => holder.locks.iter().any(|lock| lock.bucket == bucket),
                 Keys::All => true,
@@ -96,18 +97,18 @@ impl Locks {
 
     /// The number of intents in the stored ledger.
     pub(crate) fn stored(&self) -> usize {
-        self.holders.iter().filter(|it| it.stage == Stage::Stored).count()
+        self.holders.iter().filter(|holder| holder.stage == Stage::Stored).count()
     }
 
     /// The rounds that the coming values of a key will name (`causality/rounds.rs`).
     pub(super) fn rounds(&self, token: Token) -> impl Iterator<Item = RoundId> {
-        self.holders.iter().flat_map(move |it| it.at(token)).filter_map(|lock| lock.round)
+        self.holders.iter().flat_map(move |holder| holder.at(token)).filter_map(|lock| lock.round)
     }
 
     /// Locks the keys of the intents that an entry proposes.
     pub(super) fn on_entry(&mut self, ballot: Ballot, entry: &LogEntry) {
         self.guards.on_entry(ballot, &entry.head);
-        let Some(ledger) = Ledger::item_in(entry).and_then(|it| Ledger::of(&it.object)) else {
+        let Some(ledger) = Ledger::item_in(entry).and_then(|item| Ledger::of(&item.object)) else {
             return;
         };
         let position = (ballot, entry.head.id.index);
@@ -129,7 +130,10 @@ impl Locks {
             Stage::Stored => true,
             Stage::Resolved(_) => false,
         };
-        self.holders.iter_mut().filter(is_earlier).for_each(|it| it.stage = Stage::Resolved(dot));
+        self.holders
+            .iter_mut()
+            .filter(is_earlier)
+            .for_each(|holder| holder.stage = Stage::Resolved(dot));
         for intent in Ledger::of(object).unwrap_or_default().intents {
             self.holder_of(intent, Stage::Stored).stage = Stage::Stored;
         }
@@ -149,11 +153,12 @@ impl Locks {
 
     /// The holder of an intent, which begins at `stage` if it is new.
     fn holder_of(&mut self, Intent { id, locks, .. }: Intent, stage: Stage) -> &mut Holder {
-        if let Some(index) = self.holders.iter().position(|it| it.id == id) {
+        if let Some(index) = self.holders.iter().position(|holder| holder.id == id) {
             let holder = &mut self.holders[index];
             if holder.locks != locks {
                 // A step that was withdrawn has run again, in another round.
-                let new = locks.into_iter().filter(|it| !holder.at(it.token).any(|old| old == it));
+                let new =
+                    locks.into_iter().filter(|lock| !holder.at(lock.token).any(|old| old == lock));
                 let new: Vec<Lock> = new.collect();
                 holder.locks.extend(new);
                 holder.locks.order_by_key(|lock| lock.token);
@@ -161,7 +166,8 @@ impl Locks {
             return holder;
         }
         // A write that slipped in between two attempts would fail the second one too.
-        let earlier = self.holders.iter().find(|it| it.id.age == id.age).map(|it| it.number);
+        let earlier =
+            self.holders.iter().find(|holder| holder.id.age == id.age).map(|holder| holder.number);
         let number = earlier.unwrap_or_else(|| self.next_number());
         self.holders.push(Holder { id, number, locks, stage });
         self.holders.last_mut().expect("it was just added")

@@ -66,8 +66,10 @@ impl MemberCounts {
     }
 
     pub(crate) fn on_put(&mut self, token: Token) {
+        if planted(ExtraBug::MemberCountNotUpdated) {
+            return;
+        }
         if let Some(count) = first_token(token).and_then(|first| self.counts.get_mut(&first))
-            && !planted(ExtraBug::MemberCountNotUpdated)
             && count.stale.insert(number_at(token))
         {
             self.bytes += size_of::<u32>();
@@ -141,7 +143,8 @@ impl MemberCount {
             self.total.members -= old.members;
             self.total.digest ^= old.digest;
         }
-        let chunks = chunks.into_iter().map(|(key, it)| (number_at(key.token), it)).collect_map();
+        let chunks =
+            chunks.into_iter().map(|(key, chunk)| (number_at(key.token), chunk)).collect_map();
         for (&number, chunk) in chunks.iter().filter(|(_, chunk)| !chunk.entries.is_empty()) {
             if chunk.values().any(|entry| !self.spans.holds(entry.dot)) {
                 self.unsettled.insert(number);
@@ -165,12 +168,16 @@ impl MemberCount {
         } else if spans != self.spans {
             self.stale.extend(&self.unsettled);
         }
-        let own = head.entries.iter().filter(|it| !is_span(it) && !is_cut(it) && !is_tally(it));
+        let own = head
+            .entries
+            .iter()
+            .filter(|entry| !is_span(entry) && !is_cut(entry) && !is_tally(entry));
         // The entries of an object are ordered by their dots.
         let in_head: Vec<_> = own.map(|entry| (entry.dot, chunk_of(&entry.path))).collect();
         if in_head != self.in_head {
             for (these, others) in [(&in_head, &self.in_head), (&self.in_head, &in_head)] {
-                let differing = these.iter().filter(|it| others.binary_search(it).is_err());
+                let differing =
+                    these.iter().filter(|element| others.binary_search(element).is_err());
                 self.stale.extend(differing.map(|&(_, number)| number));
             }
         }

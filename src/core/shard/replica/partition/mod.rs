@@ -225,10 +225,11 @@ impl Partition {
     /// Fills the context of an object at `token`. Must be called in the step that read it (rule
     /// R1). A rebuilding replica fills from the siblings alone (rule R5) until its keys have been
     /// compared with other replicas.
-    pub(crate) fn filled(&self, token: Token, mut stored: Object) -> Object {
+    pub(crate) fn fill_context(&self, token: Token, mut stored: Object) -> Object {
         // A context that covers its own siblings was stored whole, as during a rebuild.
-        let is_whole =
-            |it: &Object| !it.entries.is_empty() && it.dots().all(|dot| it.ctx.covers(dot));
+        let is_whole = |object: &Object| {
+            !object.entries.is_empty() && object.dots().all(|dot| object.ctx.covers(dot))
+        };
         if self.has_lost_context(token) {
             // An absent record may have been purged since, and only the log spreads its own writes.
             let has_plain_value = stored.dots().any(|dot| !dot.actor.is_log());
@@ -339,7 +340,7 @@ impl Partition {
     pub(crate) fn item(&self, record: &Record) -> ReplicaItem {
         let dots = if record.dots.is_empty() { &record.removed } else { &record.dots };
         let dots = dots.to_vec();
-        let object = self.filled(record.key.token, record.object.clone());
+        let object = self.fill_context(record.key.token, record.object.clone());
         ReplicaItem { key: record.key.clone(), object, dots, stamp: record.stamp }
     }
 
@@ -358,11 +359,10 @@ impl Partition {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_corrupt = stored.is_none();
         let held = self.held_against(&key, stored, &object);
-        let mut merged = if planted(Bug::ReplicaOverwrites) {
-            object.clone()
-        } else {
-            reconcile(&held, &object)
-        };
+        let mut merged = reconcile(&held, &object);
+        if planted(Bug::ReplicaOverwrites) {
+            merged.clone_from(&object);
+        }
         if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
             self.unconfirmed.insert(key.clone());
             self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
@@ -441,8 +441,8 @@ impl Partition {
                     Object { entries: Vec::new(), ctx: object.dots().collect() },
                 )
             }
-            Some(stored) => self.filled(key.token, stored),
-            None if planted(Bug::HealedByClock) => self.filled(key.token, Object::default()),
+            Some(stored) => self.fill_context(key.token, stored),
+            None if planted(Bug::HealedByClock) => self.fill_context(key.token, Object::default()),
             None => Object::default(),
         }
     }
@@ -457,7 +457,7 @@ impl Partition {
         stored: &Object,
         horizon: &Horizon,
     ) -> Option<Record> {
-        let (mut left, unix_ms) = (self.filled(key.token, stored.clone()), horizon.until_ms);
+        let (mut left, unix_ms) = (self.fill_context(key.token, stored.clone()), horizon.until_ms);
         if left.has_value() {
             left.hide_expired(unix_ms);
         }
@@ -504,7 +504,8 @@ impl Partition {
         if !self.locks.is_empty() {
             // The value of an intent arrives long after the round that it names.
             self.retries.postpone(|token, marker| {
-                self.locks.is_unread || self.locks.rounds(token).any(|it| it.is_named_by(marker))
+                self.locks.is_unread
+                    || self.locks.rounds(token).any(|round| round.is_named_by(marker))
             });
         }
         let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);
@@ -547,6 +548,6 @@ impl Partition {
 fn missing(before: &Object, after: &Object) -> Dots {
     before
         .dots()
-        .filter(|dot| after.entries.binary_search_by_key(dot, |it| it.dot).is_err())
+        .filter(|dot| after.entries.binary_search_by_key(dot, |entry| entry.dot).is_err())
         .collect()
 }

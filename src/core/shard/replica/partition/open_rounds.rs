@@ -39,8 +39,9 @@ impl OpenRounds {
         let position = (ballot, parent + 1);
         let id = ballot.round_id(serial);
         // A second read names only some keys, but a command may pass its id on to the others.
-        let reads = self.0.iter_mut().filter(|it| it.position == position && it.last.is_none());
-        for (_, earlier) in reads.flat_map(|it| &mut it.keys) {
+        let reads =
+            self.0.iter_mut().filter(|round| round.position == position && round.last.is_none());
+        for (_, earlier) in reads.flat_map(|round| &mut round.keys) {
             *earlier = id.max(*earlier);
         }
         self.insert(position, None, keys.iter().map(|(key, _)| (key.token, id)));
@@ -48,14 +49,19 @@ impl OpenRounds {
 
     fn on_entry(&mut self, ballot: Ballot, LogEntry { head, items, .. }: &LogEntry) {
         let keys = items.iter().filter_map(|item| {
-            let value = item.object.entries.iter().find(|it| item.dots.last() == Some(&it.dot))?;
+            let value =
+                item.object.entries.iter().find(|entry| item.dots.last() == Some(&entry.dot))?;
             Some((item.key.token, value.round()?))
         });
         self.insert((ballot, head.id.index), Some(head.last), keys);
     }
 
     fn of(&self, token: Token) -> impl Iterator<Item = RoundId> {
-        self.0.iter().flat_map(|it| &it.keys).filter(move |it| it.0 == token).map(|it| it.1)
+        self.0
+            .iter()
+            .flat_map(|round| &round.keys)
+            .filter(move |(key, _)| *key == token)
+            .map(|(_, id)| *id)
     }
 
     fn insert(
@@ -64,14 +70,14 @@ impl OpenRounds {
         last: Option<Dot>,
         keys: impl Iterator<Item = (Token, RoundId)> + Clone,
     ) {
-        if self.0.iter().any(|it| keys.clone().eq(it.keys.iter().copied())) {
+        if self.0.iter().any(|open| keys.clone().eq(open.keys.iter().copied())) {
             return;
         }
         let round = Round { position, last, keys: keys.collect() };
         if round.keys.is_empty() {
             return;
         }
-        self.0.insert(self.0.partition_point(|it| it.position <= round.position), round);
+        self.0.insert(self.0.partition_point(|open| open.position <= round.position), round);
         if self.0.len() > ROUNDS_MAX {
             self.0.remove(0);
         }
@@ -115,15 +121,16 @@ impl Partition {
     pub(crate) fn close_rounds(&mut self, latest: Option<&Append>) {
         let has_applied = |dot: Dot| self.clock.base_of(dot.actor) >= dot.seq;
         let applied = || {
-            let latest = latest.filter(|it| has_applied(it.decided()))?;
+            let latest = latest.filter(|append| has_applied(append.decided()))?;
             match latest.phase {
                 Phase::Establishing => None,
                 Phase::Proposed => Some((latest.ballot, latest.head.parent?.index)),
                 Phase::Decided => Some((latest.ballot, latest.head.id.index)),
             }
         };
-        let is_open =
-            |it: &Round| !it.last.is_some_and(has_applied) && applied() < Some(it.position);
+        let is_open = |round: &Round| {
+            !round.last.is_some_and(has_applied) && applied() < Some(round.position)
+        };
         self.open_rounds.0.retain(is_open);
         if !self.locks.is_empty() {
             self.locks.release(&self.clock, applied());
@@ -134,7 +141,8 @@ impl Partition {
     /// because it stays and outranks the value of an open round.
     pub(super) fn outlast_open_rounds(
         &self,
-        (token, held): (Token, &mut Object),
+        token: Token,
+        held: &mut Object,
         seen: &Seen,
         is_delete: bool,
     ) {
@@ -147,8 +155,11 @@ impl Partition {
             self.mark_open_rounds(token, held);
         }
         let spares_siblings =
-            seen.vector().is_some() && !held.entries.iter().all(|it| seen.replaces(it));
-        if is_delete && !spares_siblings && !planted(ExtraBug::DeleteIgnoresOpenVote) {
+            seen.vector().is_some() && !held.entries.iter().all(|entry| seen.replaces(entry));
+        if planted(ExtraBug::DeleteIgnoresOpenVote) {
+            return;
+        }
+        if is_delete && !spares_siblings {
             held.delete_pending_rounds();
         }
     }

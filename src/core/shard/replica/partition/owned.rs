@@ -127,7 +127,10 @@ impl Partitions {
     /// Gives up a partition.
     pub(crate) fn disown(&mut self, id: PartitionId) -> Option<Partition> {
         let index = self.index(id);
-        self.by_index.get_mut(index)?.take().inspect(|it| self.open_intents -= it.locks.stored())
+        self.by_index
+            .get_mut(index)?
+            .take()
+            .inspect(|owned| self.open_intents -= owned.locks.stored())
     }
 
     /// Makes the locks of a partition those of its stored ledger.

@@ -57,7 +57,7 @@ impl RecentChanges {
     pub(crate) fn on_change(&mut self, key: &Key, dots: &[Dot]) {
         if key.bucket.is_internal() {
             // Repair may deliver a chunk after its head has been reported.
-            if let Some(owner) = chunk_owner(key).filter(|it| !it.bucket.is_internal()) {
+            if let Some(owner) = chunk_owner(key).filter(|owner| !owner.bucket.is_internal()) {
                 self.on_change(&owner, dots);
             }
             return;

@@ -28,19 +28,24 @@ impl Merge<'_> {
     /// Whether a version is gone, and a replica that holds it may never hear of the removal.
     /// `removed` lists the versions that were held here.
     pub(super) fn needs_event(&self, removed: &[Dot], clock: &PartitionClock) -> bool {
-        let mut ours = self.held.entries.iter().filter(|it| removed.binary_search(&it.dot).is_ok());
-        let is_gone =
-            |it: &&Entry| self.merged.entries.binary_search_by_key(&it.dot, |it| it.dot).is_err();
+        let mut ours =
+            self.held.entries.iter().filter(|entry| removed.binary_search(&entry.dot).is_ok());
+        let is_gone = |entry: &&Entry| {
+            self.merged.entries.binary_search_by_key(&entry.dot, |kept| kept.dot).is_err()
+        };
         let mut theirs = self.sent.entries.iter().filter(is_gone);
-        !removed.is_empty() && (!self.brings_event() || ours.any(|it| self.is_copy(it, self.sent)))
+        !removed.is_empty()
+            && (!self.brings_event() || ours.any(|entry| self.is_copy(entry, self.sent)))
             || self.new_dots.is_some_and(|dots| !dots.is_empty())
-                && theirs.any(|it| self.is_copy(it, self.held) || !self.has_event_for(it, clock))
+                && theirs.any(|entry| {
+                    self.is_copy(entry, self.held) || !self.has_event_for(entry, clock)
+                })
     }
 
     /// Whether a version may have gone as a leftover copy (`causality/copies.rs`): in this merge,
     /// or at a node that has no dots to give, such as the coordinator of a read.
     fn is_copy(&self, version: &Entry, remover: &Object) -> bool {
-        let is_marked = |it: &Object| it.ctx.marks(version);
+        let is_marked = |object: &Object| object.ctx.marks(version);
         let is_attempt = is_marked(self.held) || is_marked(self.sent);
         let is_unseen = !remover.ctx.covers(version.dot);
         sometimes!("a retry marker deleted a leftover attempt", is_attempt && is_unseen);
@@ -71,21 +76,24 @@ impl Merge<'_> {
 /// convergent value. A replica that gets those entries in another order may keep it.
 pub(super) fn purge_needs_event(stored: &Object, removed: &[Dot], unix_ms: u64) -> bool {
     let has_parts = stored.has_parts();
-    let mut purged = stored.values().filter(|it| removed.binary_search(&it.dot).is_ok());
-    purged.any(|it| has_parts || !it.is_expired(unix_ms))
+    let mut purged = stored.values().filter(|entry| removed.binary_search(&entry.dot).is_ok());
+    purged.any(|entry| has_parts || !entry.is_expired(unix_ms))
 }
 
 impl Partition {
     /// Mints the dot of a removal. Its record must be put in the same step.
     pub(super) fn removal_event(&mut self) -> Option<Dot> {
-        let may_mint = self.may(Duty::SpreadRemoval) && !planted(ExtraBug::RemovalWithoutEvent);
+        if planted(ExtraBug::RemovalWithoutEvent) {
+            return None;
+        }
+        let may_mint = self.may(Duty::SpreadRemoval);
         may_mint.then(|| self.next_dot())
     }
 
     /// Gives a key a new event if this replica has removed a version that `theirs` holds or names.
     /// After a loss of data, the event of that removal may be in no clock.
     pub(crate) fn reissue_removal(&self, stored: &Object, theirs: &mut ReplicaItem) {
-        let held = self.filled(theirs.key.token, stored.clone());
+        let held = self.fill_context(theirs.key.token, stored.clone());
         let is_removed = theirs.object.dots().any(|dot| held.supersedes(dot))
             || theirs.dots.iter().any(|&dot| held.supersedes(dot));
         if is_removed && self.may(Duty::LeadWrite) {

@@ -34,14 +34,14 @@ const TIMEOUT_ROUNDS: u8 = 120;
 /// The retry markers in one partition's records.
 #[derive(Debug, Default)]
 pub(crate) struct RetryMarkers {
-    markers: BTreeMap<(Token, Dot), Stage>,
+    markers: BTreeMap<(Token, Dot), MarkerStage>,
     check: Option<Box<StabilityCheck>>,
     /// The number of the last barrier that has begun, and whether it is still under way.
     barrier: (u32, bool),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum MarkerStage {
     /// The marker's round may be undecided, until a barrier with a higher number succeeds.
     Open(u32),
     /// The marker waits for the next stability check.
@@ -68,13 +68,15 @@ impl RetryMarkers {
     /// Tracks the markers in the context of a stored record.
     pub(crate) fn watch(&mut self, token: Token, ctx: &VersionVector) {
         for marker in ctx.retry_markers() {
-            let mut stage = Stage::New;
+            let mut stage = MarkerStage::New;
             if marker.is_round_marker() {
-                stage = Stage::Open(self.barrier.0);
+                stage = MarkerStage::Open(self.barrier.0);
                 // A settled marker that is stored again needs another collection.
                 let upto = (token, Dot { seq: 0, ..marker })..=(token, marker);
                 self.markers
-                    .extract_if(upto, |it, old| it.1 != marker || matches!(old, Stage::Settled(_)))
+                    .extract_if(upto, |key, old| {
+                        key.1 != marker || matches!(old, MarkerStage::Settled(_))
+                    })
                     .for_each(drop);
             }
             if self.markers.len() < RETRY_MARKERS_WATCHED_MAX {
@@ -87,14 +89,17 @@ impl RetryMarkers {
     /// value keeps its name when its expiry changes.
     pub(crate) fn unsettle(&mut self, token: Token, name: Actor) {
         let [first, last] = [0, u64::MAX].map(|seq| (token, Dot { actor: name, seq }));
-        self.markers.range_mut(first..=last).for_each(|(_, stage)| *stage = Stage::New);
+        self.markers.range_mut(first..=last).for_each(|(_, stage)| *stage = MarkerStage::New);
     }
 
     /// Takes the round markers that are still needed out of the current stability check.
     pub(super) fn postpone(&mut self, is_needed: impl Fn(Token, Dot) -> bool) {
         for (&(token, marker), stage) in &mut self.markers {
-            if *stage == Stage::Checking && marker.is_round_marker() && is_needed(token, marker) {
-                *stage = Stage::New;
+            if *stage == MarkerStage::Checking
+                && marker.is_round_marker()
+                && is_needed(token, marker)
+            {
+                *stage = MarkerStage::New;
             }
         }
     }
@@ -109,13 +114,13 @@ impl RetryMarkers {
     pub(crate) fn strip(&self, token: Token, ctx: &mut VersionVector) {
         if !self.markers.is_empty() {
             ctx.drop_retry_markers(|marker| {
-                matches!(self.markers.get(&(token, marker)), Some(Stage::Settled(_)))
+                matches!(self.markers.get(&(token, marker)), Some(MarkerStage::Settled(_)))
             });
         }
     }
 
     pub(crate) fn needs_barrier(&self) -> bool {
-        !self.barrier.1 && self.markers.values().any(|stage| matches!(stage, Stage::Open(_)))
+        !self.barrier.1 && self.markers.values().any(|stage| matches!(stage, MarkerStage::Open(_)))
     }
 
     /// The number of the last barrier that has begun.
@@ -134,10 +139,10 @@ impl RetryMarkers {
         self.barrier.1 &= number != self.barrier.0;
         let mut was_awaited = false;
         for stage in self.markers.values_mut() {
-            if let Stage::Open(after) = *stage {
+            if let MarkerStage::Open(after) = *stage {
                 was_awaited = true;
                 if has_succeeded && after < number {
-                    *stage = Stage::New;
+                    *stage = MarkerStage::New;
                 }
             }
         }
@@ -166,7 +171,7 @@ impl RetryMarkers {
 
     /// Whether another round is needed even if the partition is idle.
     pub(crate) fn wants_round(&self) -> bool {
-        self.markers.values().any(|stage| matches!(stage, Stage::Settled(_)))
+        self.markers.values().any(|stage| matches!(stage, MarkerStage::Settled(_)))
     }
 
     /// Advances one round, given the local clock and the other replicas. Returns the tokens whose
@@ -181,17 +186,19 @@ impl RetryMarkers {
         let mut settled = Vec::new();
         self.markers.retain(|&(token, _), stage| {
             *stage = match *stage {
-                Stage::New if self.check.is_none() => Stage::Checking,
-                Stage::Checking if finished.is_some() => {
+                MarkerStage::New if self.check.is_none() => MarkerStage::Checking,
+                MarkerStage::Checking if finished.is_some() => {
                     settled.push(token);
-                    Stage::Settled(SETTLED_ROUNDS)
+                    MarkerStage::Settled(SETTLED_ROUNDS)
                 }
-                Stage::Settled(left) => Stage::Settled(left - 1),
-                Stage::Open(_) | Stage::New | Stage::Checking => *stage,
+                MarkerStage::Settled(left) => MarkerStage::Settled(left - 1),
+                MarkerStage::Open(_) | MarkerStage::New | MarkerStage::Checking => *stage,
             };
-            *stage != Stage::Settled(0)
+            *stage != MarkerStage::Settled(0)
         });
-        if self.check.is_none() && self.markers.values().any(|stage| *stage == Stage::Checking) {
+        if self.check.is_none()
+            && self.markers.values().any(|stage| *stage == MarkerStage::Checking)
+        {
             let (ours, theirs) = (clock.clone(), PartitionClock::new());
             self.check = Some(Box::new(StabilityCheck { ours, silent: others, theirs, waited: 0 }));
         }

@@ -24,14 +24,14 @@ pub(crate) struct Stability {
 
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    running: Option<Box<Check>>,
+    running: Option<Box<StabilityCheck>>,
     /// The start of the last complete check, in Unix milliseconds, and the clock then.
     pub(crate) stable_ms: u64,
     pub(crate) stable: PartitionClock,
 }
 
 #[derive(Debug)]
-struct Check {
+struct StabilityCheck {
     began: Now,
     ours: PartitionClock,
     /// The replicas that have reported a clock that covers `ours`, and the join of their clocks.
@@ -66,8 +66,8 @@ impl Checks {
         now: Now,
         is_enough: impl Fn(ReplicaMask) -> bool,
     ) {
-        let is_complete = |check: &Check| clock.lacks(&check.theirs) == 0;
-        let is_over = |check: &mut Box<Check>| {
+        let is_complete = |check: &StabilityCheck| clock.lacks(&check.theirs) == 0;
+        let is_over = |check: &mut Box<StabilityCheck>| {
             is_enough(check.answered)
                 && (is_complete(check) || now.mono.ms_since(check.heard) > TIMEOUT_MS)
         };
@@ -83,7 +83,7 @@ impl Checks {
     pub(crate) fn request(&mut self, clock: &PartitionClock, now: Now) {
         self.running.get_or_insert_with(|| {
             let (ours, theirs) = (clock.clone(), PartitionClock::new());
-            Box::new(Check { began: now, ours, answered: 0, theirs, heard: now.mono })
+            Box::new(StabilityCheck { began: now, ours, answered: 0, theirs, heard: now.mono })
         });
     }
 

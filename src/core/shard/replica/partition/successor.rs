@@ -18,7 +18,7 @@ impl Partition {
         ReplicaItem { key, object, dots, stamp }: &ReplicaItem,
     ) -> Option<Box<Record>> {
         let &[dot] = dots.as_slice() else { return None };
-        let is_known = |it: Dot| it.seq <= self.clock.base_of(it.actor);
+        let is_known = |event: Dot| event.seq <= self.clock.base_of(event.actor);
         let mut seen = object.ctx.iter().map(|(actor, seq)| Dot { actor, seq });
         let is_successor = self.state == State::Ready
             && self.comparison.is_none()
@@ -26,8 +26,8 @@ impl Partition {
             && stamp.is_none()
             && dot.actor.is_log()
             && self.clock.base_of(dot.actor).checked_add(1) == Some(dot.seq)
-            && object.entries.iter().all(|it| it.dot == dot && it.origin().is_none())
-            && seen.all(|it| it == dot || !it.is_retry_marker() && is_known(it))
+            && object.entries.iter().all(|entry| entry.dot == dot && entry.origin().is_none())
+            && seen.all(|event| event == dot || !event.is_retry_marker() && is_known(event))
             && siblings.iter().all(|old| object.ctx.covers(old.dot) && is_known(old.dot));
         if !is_successor {
             return None;

@@ -224,7 +224,7 @@ fn a_purged_value_does_not_return_from_a_replica_that_holds_it() {
     let at_late = at_late.expect("it is news to it").object;
     let back = leader.absorb(Some(purge.object.clone()), item, false);
     assert!(back.is_none(), "it is no news to who took it away");
-    let object = leader.filled(key.token, purge.object);
+    let object = leader.fill_context(key.token, purge.object);
     let gone = ReplicaItem { key, object, dots: Vec::new(), stamp: None };
     let replicated = late.absorb(Some(at_late), gone, false).expect("it is told that it is gone");
     assert!(replicated.object.entries.is_empty());

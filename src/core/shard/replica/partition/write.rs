@@ -138,7 +138,11 @@ impl Minted {
         let is_whole_write = |own: &Entry| {
             !own.is_part() || others.clone().all(|other| other.dot.actor != own.dot.actor)
         };
-        if others.clone().next().is_none() || planted(ExtraBug::WriteContextCoversSiblings) {
+        let mut is_alone = others.clone().next().is_none();
+        if planted(ExtraBug::WriteContextCoversSiblings) {
+            is_alone = true;
+        }
+        if is_alone {
             context.vector.raise_to(self.dot);
         } else if own.is_some_and(is_whole_write) {
             context.dots.push(self.dot);
@@ -224,7 +228,10 @@ impl Write {
         if let Some(newest) = held.winner() {
             self.hlc = self.hlc.max(Hlc(newest.hlc.0.saturating_add(1)));
         }
-        if expiry_ms != 0 && !self.keeps_losers && !planted(Bug::OverwrittenReturns) {
+        if planted(Bug::OverwrittenReturns) {
+            return;
+        }
+        if expiry_ms != 0 && !self.keeps_losers {
             self.seen = Seen::All;
         }
     }
@@ -262,7 +269,8 @@ impl Seen {
         value: Option<&Bytes>,
     ) -> Result<(), Fault> {
         let (mut count, mut bytes) = (0, value.map_or(0, Bytes::len));
-        for entry in stored.entries.iter().filter(|it| !self.replaces(it) && !it.is_part()) {
+        for entry in stored.entries.iter().filter(|entry| !self.replaces(entry) && !entry.is_part())
+        {
             if rid != 0 && entry.rid == rid {
                 return Ok(());
             }
@@ -290,10 +298,11 @@ impl Seen {
     /// A reader is shown one attempt of a retried write, and replaces all of them.
     fn include_attempts(&mut self, held: &Object) {
         if let Self::Only(dot) = *self
-            && let Some(shown) = held.entries.iter().find(|it| it.dot == dot && held.ctx.marks(it))
+            && let Some(shown) =
+                held.entries.iter().find(|entry| entry.dot == dot && held.ctx.marks(entry))
         {
-            let attempts = held.entries.iter().filter(|it| it.name() == shown.name());
-            *self = Self::These(attempts.map(|it| it.dot).collect());
+            let attempts = held.entries.iter().filter(|entry| entry.name() == shown.name());
+            *self = Self::These(attempts.map(|entry| entry.dot).collect());
         }
     }
 
@@ -372,7 +381,7 @@ impl Partition {
         let by_token = matches!(&seen, Seen::Upto(known) if !known.is_empty());
         let deletes_unseen = entry.is_none() && !(write.keeps_losers && seen.vector().is_some());
         if (deletes_unseen || expiry_ms != 0 && !keeps_losers) && !is_repeated {
-            self.outlast_open_rounds((key.token, &mut held), &seen, entry.is_none());
+            self.outlast_open_rounds(key.token, &mut held, &seen, entry.is_none());
         }
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
@@ -420,9 +429,11 @@ impl Partition {
         name: impl Fn() -> Option<Actor>,
     ) {
         let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
+        if planted(Bug::RetryNotNoted) {
+            return;
+        }
         if may_hide
             && self.dot_log.others != 0
-            && !planted(Bug::RetryNotNoted)
             && let Some(name) = name()
         {
             held.ctx.add_retry_marker(name);
@@ -464,7 +475,10 @@ pub(crate) fn stamp_of(identity: WriteIdentity, dot: Dot, existed: bool, at_ms: 
 
 /// The live sibling that the request of this write made earlier, here or at another leader.
 fn earlier_attempt(held: &Object, write: &Write) -> Option<Dot> {
-    if write.rid == 0 || write.keeps_value || planted(Bug::RetryMakesASibling) {
+    if planted(Bug::RetryMakesASibling) {
+        return None;
+    }
+    if write.rid == 0 || write.keeps_value {
         return None;
     }
     let value = write.value.as_ref()?;

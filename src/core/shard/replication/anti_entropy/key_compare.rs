@@ -173,7 +173,9 @@ impl Operation for KeyCompareOp {
                 self.on_ack(cx, anti_entropy, by.request_index, refusal)
             }
             Event::Timer if self.resume.is_some() => Some(Box::new(self.list(cx, anti_entropy))),
-            Event::ViewChange if self.replicas.iter().all(|&it| cx.view.reaches(it)) => Some(self),
+            Event::ViewChange if self.replicas.iter().all(|&node| cx.view.reaches(node)) => {
+                Some(self)
+            }
             // A participant is silent or unreachable, or may no longer be the right one.
             Event::Timer | Event::ViewChange | Event::RingChange => self.give_up(cx, anti_entropy),
             Event::Answer(..) => Some(self),
@@ -259,9 +261,10 @@ impl KeyCompareOp {
             cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
         // A corrupt record that is still in the cache shows no difference, so no key is merged.
-        self.is_claimed |= request_index > 0
-            && items.iter().any(|(_, it)| !it.entries.is_empty())
-            && !planted(ExtraBug::CachedRotTakenForAbsent);
+        if !planted(ExtraBug::CachedRotTakenForAbsent) {
+            self.is_claimed |=
+                request_index > 0 && items.iter().any(|(_, object)| !object.entries.is_empty());
+        }
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
         let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
         self.lists[request_index] =
@@ -375,7 +378,8 @@ impl KeyCompareOp {
                 let mut theirs = others.iter().flatten();
                 !theirs.any(|list| list.knows_more(key, object, &self.known, &clock))
             };
-            if mine.items.contains_key(key) || source.items.get(key).is_none_or(|it| !is_best(&it))
+            if mine.items.contains_key(key)
+                || source.items.get(key).is_none_or(|object| !is_best(&object))
             {
                 return true;
             }
@@ -402,7 +406,8 @@ impl KeyCompareOp {
     fn give_up(self, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) -> Next<Self> {
         anti_entropy.clear_comparison(cx, self.partition);
         if let Some(token) = self.only {
-            let keys = self.left.into_iter().chain(self.merging.into_values().map(|it| it.key));
+            let keys =
+                self.left.into_iter().chain(self.merging.into_values().map(|merging| merging.key));
             cx.repairs.corrupt.entry(token).or_default().extend(keys);
             // The rounds of an idle shard have stopped by the time that a comparison times out.
             if !cx.repairs.refused.contains(&self.partition) {
@@ -481,16 +486,20 @@ impl KeyCompareOp {
         };
         // The sources may have been full when this node purged its former copy (`ring/purge.rs`).
         let lacks_claimed = || {
-            owned.claimed.as_ref().is_some_and(|it| self.known.lacks(it) > 0)
-                && !planted(ExtraBug::RegainedCopyIncomplete)
+            if planted(ExtraBug::RegainedCopyIncomplete) {
+                return false;
+            }
+            owned.claimed.as_ref().is_some_and(|claimed| self.known.lacks(claimed) > 0)
         };
-        let finds = owned.is_rebuilding()
+        let mut finds = owned.is_rebuilding()
             && !transfer::living_holders(cx.view, self.partition)
-                .all(|it| self.replicas.contains(&it))
+                .all(|node| self.replicas.contains(&node))
             && (mine.items.iter().any(is_orphan)
                 || lacks_claimed()
-                || remains.any(|list| list.items.values().any(is_unknown)))
-            && !planted(ExtraBug::RebuildKeepsOrphans);
+                || remains.any(|list| list.items.values().any(is_unknown)));
+        if planted(ExtraBug::RebuildKeepsOrphans) {
+            finds = false;
+        }
         sometimes!("a rebuild waited for every holder", finds);
         owned.has_orphans |= finds;
         finds
@@ -523,7 +532,10 @@ impl KeyCompareOp {
             self.chunks = differing.extract_if(.., |key| key.bucket == CHUNK_BUCKET).collect();
             differing.extend(self.chunks.iter().filter_map(chunk_owner));
         }
-        differing.retain(|key| !planted(Bug::ClockBeforeData) && !self.left.contains(key));
+        if planted(Bug::ClockBeforeData) {
+            differing.clear();
+        }
+        differing.retain(|key| !self.left.contains(key));
         self.left.extend(differing);
     }
 
@@ -595,7 +607,8 @@ impl KeyCompareOp {
 
     /// Stores a merged key once every participant has sent its object.
     fn store(&mut self, cx: &mut Context<'_>, group: usize) {
-        let Some(merging) = self.merging.get_mut(&group).filter(|it| it.asked.is_empty()) else {
+        let Some(merging) = self.merging.get_mut(&group).filter(|merging| merging.asked.is_empty())
+        else {
             return;
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));

@@ -33,8 +33,11 @@ impl List {
     ) -> bool {
         let nothing = Object::default();
         let there = self.items.get(key).unwrap_or(&nothing);
-        let has = |object: &Object, dot: Dot| object.dots().any(|it| it == dot);
-        let beyond = if planted(Bug::ResidueNotCompared) { &nothing.ctx } else { &there.ctx };
+        let has = |object: &Object, dot: Dot| object.dots().any(|held| held == dot);
+        let mut beyond = &there.ctx;
+        if planted(Bug::ResidueNotCompared) {
+            beyond = &nothing.ctx;
+        }
         let is_known = |dot| adopted.contains(dot) || self.known.contains(dot);
         let is_gone = |dot| !has(there, dot) && (is_known(dot) || beyond.covers(dot));
         let is_news = |(actor, seq)| {

@@ -404,7 +404,9 @@ impl AntiEntropy {
             let events = LazyCell::new(|| owned.clock().events());
             let next = retirement::next_retirement(owned)
                 .filter(|_| cx.view.supports(Capability::ActorRetirement));
-            for (member, &node) in replica_set.iter().enumerate().filter(|it| Some(*it.1) != me) {
+            for (member, &node) in
+                replica_set.iter().enumerate().filter(|(_, node)| Some(**node) != me)
+            {
                 let pair = (owned.id(), node);
                 let peer_state = self.pairs.entry(pair).or_default();
                 // The replicas may have been found equal before this start had its actor.
@@ -432,13 +434,13 @@ impl AntiEntropy {
         let Some(replica_set) = view.replica_set(partition) else { return 0 };
         let others = replica_set.iter().filter(|&&node| !view.is_me(node));
         let peer_state = |&node: &NodeId| self.pairs.get(&(partition, node));
-        others.map(|node| peer_state(node).map_or(0, |it| it.equal_ms)).min().unwrap_or(0)
+        others.map(|node| peer_state(node).map_or(0, |peer| peer.equal_ms)).min().unwrap_or(0)
     }
 
     /// Records that this replica and a peer have the same events.
     fn on_equal(&mut self, cx: &mut Context<'_>, pair: Pair) {
         let (partition, node) = pair;
-        let member = cx.view.holders(partition).iter().position(|&it| it == node);
+        let member = cx.view.holders(partition).iter().position(|&holder| holder == node);
         let Some((owned, member)) = cx.partitions.owned_mut(partition).zip(member) else {
             return;
         };
@@ -579,7 +581,7 @@ fn comparisons_max(view: &ShardView) -> usize {
 
 /// Whether a holder of the token's partition cannot be reached.
 fn has_unreachable_holder(view: &ShardView, token: Token) -> bool {
-    let holders = view.layout().map(|it| it.holders(token.partition(it.partitions)));
+    let holders = view.layout().map(|layout| layout.holders(token.partition(layout.partitions)));
     let is_away = |node: &NodeId| !view.is_me(*node) && !view.reaches(*node);
     holders.is_some_and(|holders| holders.iter().any(is_away))
 }

@@ -119,7 +119,7 @@ impl PushOp {
         let id = cx.operations.open();
         let mut push = Self { id, pair, left: changes.into(), has_all: true, ..Self::default() };
         push.extend_deadline(cx.now.mono);
-        cx.start(id, Box::new(push), |it, cx| it.advance(cx, anti_entropy));
+        cx.start(id, Box::new(push), |push, cx| push.advance(cx, anti_entropy));
     }
 
     /// Handles the peer's acknowledgement or refusal.
@@ -229,7 +229,7 @@ impl PushOp {
             self.has_all = false;
             return;
         };
-        if object.entries.is_empty() && planted(Bug::DeletesNotSent) {
+        if planted(Bug::DeletesNotSent) && object.entries.is_empty() {
             return;
         }
         if self.ready.items.iter().any(|item| item.key == change.key) {

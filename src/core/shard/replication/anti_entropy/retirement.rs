@@ -27,7 +27,8 @@ impl AntiEntropy {
         if !may_retire(cx) {
             return;
         }
-        let due = cx.partitions.iter().filter_map(|it| Some((it.id(), next_retirement(it)?)));
+        let due =
+            cx.partitions.iter().filter_map(|owned| Some((owned.id(), next_retirement(owned)?)));
         let mut asked = 0;
         for (partition, retirement) in due.collect::<Vec<_>>() {
             let mut others = cx.view.holders(partition);
@@ -36,7 +37,11 @@ impl AntiEntropy {
                 let peer = self.pairs.get(&(partition, *node));
                 peer.is_some_and(|peer| peer.agreed_retirement == Some(retirement))
             };
-            if others.iter().all(agrees) || planted(ExtraBug::ActorsRetiredAlone) {
+            let mut all_agree = others.iter().all(agrees);
+            if planted(ExtraBug::ActorsRetiredAlone) {
+                all_agree = true;
+            }
+            if all_agree {
                 sometimes!("old actors were retired");
                 self.retire(cx, partition, retirement);
                 for node in others {
@@ -80,21 +85,22 @@ impl AntiEntropy {
         theirs: &PartitionClock,
     ) {
         for retirement in theirs.retirements() {
-            let is_due = cx
-                .partitions
-                .able_to(Duty::Purge, pair.0)
-                .map(Partition::clock)
-                .is_some_and(|ours| {
-                    !ours.is_retired(retirement.actor)
-                        && (ours.has_events_of(retirement) || planted(ExtraBug::ActorsRetiredAlone))
-                });
+            let is_due =
+                cx.partitions.able_to(Duty::Purge, pair.0).map(Partition::clock).is_some_and(
+                    |ours| {
+                        if planted(ExtraBug::ActorsRetiredAlone) {
+                            return !ours.is_retired(retirement.actor);
+                        }
+                        !ours.is_retired(retirement.actor) && ours.has_events_of(retirement)
+                    },
+                );
             if is_due && may_retire(cx) {
                 self.retire(cx, pair.0, retirement);
             }
         }
         let Some(owned) = cx.partitions.owned(pair.0) else { return };
         let is_agreed = |retirement: &Dot| {
-            let [ours, theirs] = [owned.clock(), theirs].map(|it| it.until(retirement.actor));
+            let [ours, theirs] = [owned.clock(), theirs].map(|clock| clock.until(retirement.actor));
             ours.includes(&theirs) && theirs.includes(&ours)
         };
         let agreed = next_retirement(owned).filter(is_agreed);
@@ -121,7 +127,7 @@ pub(super) fn next_retirement(owned: &Partition) -> Option<Dot> {
 
 fn is_overdue(cx: &Context<'_>, id: PartitionId, retirement: Dot) -> bool {
     let owned = cx.partitions.owned(id);
-    owned.is_some_and(|it| it.clock().until(retirement.actor).actors() >= OVERDUE_ENTRIES)
+    owned.is_some_and(|owned| owned.clock().until(retirement.actor).actors() >= OVERDUE_ENTRIES)
 }
 
 fn may_retire(cx: &Context<'_>) -> bool {

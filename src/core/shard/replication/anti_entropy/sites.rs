@@ -148,7 +148,7 @@ impl AntiEntropy {
             history.rotate_right(1);
             history[0] = events;
             let mut most = 0;
-            for node in cx.view.holders(id).into_iter().filter(|&it| !cx.view.is_near(it)) {
+            for node in cx.view.holders(id).into_iter().filter(|&node| !cx.view.is_near(node)) {
                 let peer = self.pairs.entry((id, node)).or_default();
                 peer.remote.on_round(cx.view.reaches(node), history, cx.now.mono);
                 peer.remote.lag = peer.lag(events);
@@ -180,7 +180,7 @@ impl AntiEntropy {
 
     /// Whether a node is the gateway of its site.
     fn is_gateway(&self, view: &ShardView, (id, node): Pair) -> bool {
-        let is_fit = |&it: &NodeId| view.reaches(it) && !self.peer((id, it)).is_rebuilding;
+        let is_fit = |&node: &NodeId| view.reaches(node) && !self.peer((id, node)).is_rebuilding;
         holders_in(view, id, view.site_of(node)).into_iter().find(is_fit) == Some(node)
     }
 
@@ -202,7 +202,10 @@ impl AntiEntropy {
         if self.are_gateways(view, pair) {
             now >= found.plus_ms(patience_ms)
         } else {
-            now >= found.plus_ms(2 * patience_ms) && !planted(ExtraBug::OnlyGatewaysRepair)
+            if planted(ExtraBug::OnlyGatewaysRepair) {
+                return false;
+            }
+            now >= found.plus_ms(2 * patience_ms)
         }
     }
 

@@ -150,7 +150,7 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
             // The removal of a convergent member comes with the members that stay.
             let has_values = items.iter().any(|(partition, item)| {
                 let is_known = |dot| {
-                    cx.partitions.owned(*partition).is_some_and(|it| it.clock().contains(dot))
+                    cx.partitions.owned(*partition).is_some_and(|owned| owned.clock().contains(dot))
                 };
                 item.object.values().any(|entry| !entry.is_part() || !is_known(entry.dot))
             });
@@ -174,7 +174,10 @@ fn answer_hold(cx: &mut Context<'_>, address: Address, refusal: Option<Fault>) {
 
 /// Whether a write was refused because its id belongs to another request.
 fn is_reuse(fault: &Fault) -> bool {
-    matches!(fault, Fault::RequestIdReused { .. }) && !planted(Bug::OwedPartRefused)
+    if planted(Bug::OwedPartRefused) {
+        return false;
+    }
+    matches!(fault, Fault::RequestIdReused { .. })
 }
 
 impl BatchLocks {
@@ -223,8 +226,10 @@ impl BatchLocks {
                         BatchKind::Finish(logged) => (Seen::Upto(VersionVector::new()), logged),
                         BatchKind::Any | BatchKind::Isolated | BatchKind::Part => {
                             let late = failover::late_since(cx, given, &key);
-                            let adds =
-                                cx.view.layout().is_some_and(|it| it.allows_mult(key.bucket));
+                            let adds = cx
+                                .view
+                                .layout()
+                                .is_some_and(|layout| layout.allows_mult(key.bucket));
                             let seen = if adds { Seen::NOTHING } else { Seen::All };
                             (seen, late.unwrap_or_else(|| cx.timestamp()))
                         }
@@ -327,8 +332,9 @@ impl BatchLocks {
         assert!(part.left.is_empty(), "a batch is applied when all its keys are held");
         let tokens = part.tokens();
         let changes = part.taken.iter().map(|(change, _)| change);
-        let waits: Waits =
-            changes.filter_map(|it| holds::wait_of_write(cx, it.partition(), it.key())).collect();
+        let waits: Waits = changes
+            .filter_map(|change| holds::wait_of_write(cx, change.partition(), change.key()))
+            .collect();
         let mut records = Records::with_capacity(part.taken.len());
         let mut items = Vec::new();
         let mut unchanged = None;
@@ -351,7 +357,7 @@ impl BatchLocks {
             cx.send_local(depends_on, Message::Applied { call, items });
         } else {
             cx.send_local(depends_on, Message::Applied { call: part.address.call, items });
-            holds::ack_later(cx, (from, call), (waits, depends_on), TIMEOUT_MS_MAX);
+            holds::ack_later(cx, from, call, waits, depends_on, TIMEOUT_MS_MAX);
         }
     }
 

@@ -106,10 +106,12 @@ impl BatchLog {
     /// is deleted in its own site first, so another site replays it only after asking that site.
     pub(crate) fn demand(view: &ShardView, log: &Key) -> Demand {
         let site = log.bytes.get(size_of::<u128>()..).unwrap_or_default();
+        if planted(ExtraBug::BatchReplayedAbroad) && !site.is_empty() {
+            return Demand::at(Consistency::Local);
+        }
         Demand::at(if site.is_empty() {
             Consistency::Quorum
-        } else if site == view.own_site_name().as_bytes() || planted(ExtraBug::BatchReplayedAbroad)
-        {
+        } else if site == view.own_site_name().as_bytes() {
             Consistency::Local
         } else {
             Consistency::Each
@@ -171,8 +173,9 @@ fn replay_delay_ms(view: &ShardView, log: &Key, is_own: bool) -> u64 {
     }
     let replicas = view.place(log).map(|place| place.replica_set).ok();
     let demand = BatchLog::demand(view, log);
-    let place = replicas
-        .and_then(|set| Quorum::new(view, demand, &set).members().position(|it| view.is_me(it)));
+    let place = replicas.and_then(|set| {
+        Quorum::new(view, demand, &set).members().position(|node| view.is_me(node))
+    });
     let steps = u64::try_from(place.unwrap_or(0)).expect("replica sets are short");
     TIMEOUT_MS + steps * TIMEOUT_STEP_MS
 }

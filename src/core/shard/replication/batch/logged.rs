@@ -80,14 +80,14 @@ struct Part {
     place: KeyPlacement,
     /// The sub-batch for these keys, with the whole batch's consistency level and request id.
     request: Request,
-    progress: Progress,
+    progress: WriteStatus,
     /// The ring epoch by which its keys were grouped.
     epoch: u32,
 }
 
 /// The state of one sub-request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum WriteStatus {
     Asked,
     Again(Mono),
     Done,
@@ -103,7 +103,7 @@ enum Stage {
     /// The parts are being written.
     Writing,
     /// The log is being deleted.
-    Closing(Progress),
+    Closing(WriteStatus),
 }
 
 /// Splits a batch into one part for each distinct set of replicas.
@@ -126,7 +126,7 @@ fn split_by_replica_set(
         let session = session.clone();
         let request =
             Request { level, r, w, left_ms, request_id, attempt, session, ..Request::new(op) };
-        Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() }
+        Part { place, request, progress: WriteStatus::Asked, epoch: view.ring_epoch() }
     };
     Ok(groups.into_values().map(part).collect())
 }
@@ -142,7 +142,7 @@ fn delete_parts(
         let place = view.place(&key)?;
         let op = Op::Delete { key, context: WriteContext::Token(context) };
         let request = Request { level, w, ..Request::new(op) };
-        Ok(Part { place, request, progress: Progress::Asked, epoch: view.ring_epoch() })
+        Ok(Part { place, request, progress: WriteStatus::Asked, epoch: view.ring_epoch() })
     };
     deletions.into_iter().map(part).collect()
 }
@@ -180,7 +180,7 @@ fn place_log(
 fn draw_id(cx: &mut Context<'_>, is_local: bool) -> RequestId {
     let view = cx.view;
     let is_here = |id: &RequestId| {
-        place_log(view, *id, is_local).is_ok_and(|(_, it)| view.serves(it.partition))
+        place_log(view, *id, is_local).is_ok_and(|(_, place)| view.serves(place.partition))
     };
     (0..ID_DRAWS_MAX)
         .map(|_| cx.new_request_id())
@@ -195,8 +195,8 @@ impl Operation for LoggedBatchOp {
         let closing = if let Stage::Closing(progress) = self.stage { Some(progress) } else { None };
         let states = self.parts.iter().map(|part| part.progress).chain(closing);
         let again = states.filter_map(|progress| match progress {
-            Progress::Again(at) => Some(at),
-            Progress::Asked | Progress::Done => None,
+            WriteStatus::Again(at) => Some(at),
+            WriteStatus::Asked | WriteStatus::Done => None,
         });
         self.deadline.wake(again.min())
     }
@@ -267,8 +267,10 @@ impl LoggedBatchOp {
         let operation = Self { id, client, log: log.clone(), context, parts, stage, deadline };
         let context = WriteContext::Known;
         let put = Op::Put { key: log, value, context, expiry: Expiry::Never };
-        let put = operation.log_request(cx, put);
-        let put = if planted(Bug::BatchLogOfOne) { Demand::ONE.applied_to(put) } else { put };
+        let mut put = operation.log_request(cx, put);
+        if planted(Bug::BatchLogOfOne) {
+            put = Demand::ONE.applied_to(put);
+        }
         let put = Request { request_id: Some(request_id), ..put };
         operation.ask(cx, LOG_REQUEST, place, put);
         cx.wait(id, Some(Box::new(operation)));
@@ -289,8 +291,10 @@ impl LoggedBatchOp {
         // complete.
         let request = operation.log_request(cx, Op::Get { key: log });
         let is_by_site = Demand::of_read(&request).is_by_site();
-        let keeps_level = is_by_site || planted(Bug::BatchLogOfOne);
-        let level = if keeps_level { request.level } else { Consistency::Strict };
+        let mut level = if is_by_site { request.level } else { Consistency::Strict };
+        if planted(Bug::BatchLogOfOne) {
+            level = request.level;
+        }
         let request = Request { level, ..request };
         if read::begin(cx, cx.origin_of(id, LOG_REQUEST), &request).is_ok() {
             cx.wait(id, Some(Box::new(operation)));
@@ -321,9 +325,10 @@ impl LoggedBatchOp {
             }
             (Stage::Logging, Reply::Fault(fault)) => {
                 let fault = match fault.outcome() {
-                    Outcome::Refused => {
-                        failover::after_attempt(self.client.as_ref().and_then(|it| it.open), fault)
-                    }
+                    Outcome::Refused => failover::after_attempt(
+                        self.client.as_ref().and_then(|client| client.open),
+                        fault,
+                    ),
                     Outcome::Unknown => self.unknown("its batch log may have been written"),
                 };
                 cx.abort(self.client?.origin, fault)
@@ -341,13 +346,13 @@ impl LoggedBatchOp {
                 } else {
                     None
                 };
-                let again = Progress::Again(self.retry_at(cx));
-                let progress = if events.is_some() { Progress::Done } else { again };
+                let again = WriteStatus::Again(self.retry_at(cx));
+                let progress = if events.is_some() { WriteStatus::Done } else { again };
                 if let Some(client) = &mut self.client {
                     client.events.extend(events.into_iter().flatten());
                 }
                 self.parts[request_index - FIRST_PART].progress = progress;
-                let is_left = self.parts.iter().any(|part| part.progress != Progress::Done);
+                let is_left = self.parts.iter().any(|part| part.progress != WriteStatus::Done);
                 Some(if is_left { self } else { self.close(cx) })
             }
             (Stage::Closing(_), Reply::Written(_)) => {
@@ -359,7 +364,7 @@ impl LoggedBatchOp {
                 None
             }
             (Stage::Closing(_), _) => {
-                self.stage = Stage::Closing(Progress::Again(self.retry_at(cx)));
+                self.stage = Stage::Closing(WriteStatus::Again(self.retry_at(cx)));
                 Some(self)
             }
             (Stage::Logging | Stage::ReadingLog, _) => Some(self),
@@ -375,7 +380,8 @@ impl LoggedBatchOp {
                 .unknown("it is in the batch log and will be applied, but did not finish in time");
             return cx.abort(self.client?.origin, fault);
         }
-        let is_due = |progress: Progress| matches!(progress, Progress::Again(at) if at <= now);
+        let is_due =
+            |progress: WriteStatus| matches!(progress, WriteStatus::Again(at) if at <= now);
         for index in 0..self.parts.len() {
             if is_due(self.parts[index].progress) {
                 sometimes!("a part of a logged batch was written again");
@@ -399,7 +405,10 @@ impl LoggedBatchOp {
             sometimes!("a replay found its batch already complete");
             // Stop the timer: a rebuilding replica might otherwise keep replaying this log forever.
             batch_logs.forget(&self.log);
-            return planted(Bug::BatchLogOfOne).then(|| self.close(cx));
+            if planted(Bug::BatchLogOfOne) {
+                return Some(self.close(cx));
+            }
+            return None;
         }
         self.context = read.context;
         for entry in read.siblings {
@@ -441,7 +450,7 @@ impl LoggedBatchOp {
             && let Some(last) = parts.pop()
         {
             self.parts[index] = last;
-            let due = |part| Part { progress: Progress::Again(now), ..part };
+            let due = |part| Part { progress: WriteStatus::Again(now), ..part };
             self.parts.extend(parts.into_iter().map(due));
         }
     }
@@ -449,7 +458,7 @@ impl LoggedBatchOp {
     fn write_part(&mut self, cx: &mut Context<'_>, index: usize) {
         self.regroup(cx.view, cx.now.mono, index);
         let part = &mut self.parts[index];
-        part.progress = Progress::Asked;
+        part.progress = WriteStatus::Asked;
         let (place, mut request) = (part.place, part.request.clone());
         if part.request.request_id.is_some() {
             part.request.attempt = Attempt::Again;
@@ -460,16 +469,15 @@ impl LoggedBatchOp {
 
     /// Deletes the log after all parts are written.
     fn close(mut self: Box<Self>, cx: &mut Context<'_>) -> Box<Self> {
-        self.stage = Stage::Closing(Progress::Asked);
-        let context = if planted(Bug::BatchLogOfOne) {
-            WriteContext::Known
-        } else {
-            WriteContext::Token(self.context.clone())
-        };
+        self.stage = Stage::Closing(WriteStatus::Asked);
+        let mut context = WriteContext::Token(self.context.clone());
+        if planted(Bug::BatchLogOfOne) {
+            context = WriteContext::Known;
+        }
         let request = self.log_request(cx, Op::Delete { key: self.log.clone(), context });
         match cx.view.place(&self.log) {
             Ok(place) => self.ask(cx, LOG_REQUEST, place, request),
-            Err(_no_cluster) => self.stage = Stage::Closing(Progress::Again(self.retry_at(cx))),
+            Err(_no_cluster) => self.stage = Stage::Closing(WriteStatus::Again(self.retry_at(cx))),
         }
         self
     }

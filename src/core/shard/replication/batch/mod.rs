@@ -157,7 +157,9 @@ pub(crate) fn begin(
 /// Whether a batch writes to a bucket with `allow_mult`. It must then be isolated, because a batch
 /// that is logged can no longer be refused at the sibling limit.
 fn adds_siblings(view: &ShardView, op: &Op) -> bool {
-    view.layout().zip(items(op).first()).is_some_and(|(it, item)| it.allows_mult(item.key.bucket))
+    view.layout()
+        .zip(items(op).first())
+        .is_some_and(|(layout, item)| layout.allows_mult(item.key.bucket))
 }
 
 /// Starts a batch that may also delete keys, in which case it always uses a batch log.
@@ -243,7 +245,7 @@ fn common_replicas(
     let demand = Demand::of_write(request);
     nodes.retain(|&node| !demand.is_local() || view.is_near(node));
     if let Some(layout) = view.layout().filter(|layout| layout.stage().is_some()) {
-        let ids = items(&request.op).iter().map(|it| it.key.token.partition(layout.partitions));
+        let ids = items(&request.op).iter().map(|item| item.key.token.partition(layout.partitions));
         replica_sets = write_sets(view, demand, ids);
     }
     Ok((KeyPlacement { partition, replica_set: ReplicaSet::new(&nodes) }, replica_sets))
@@ -346,7 +348,8 @@ fn lead_batch(
 /// Fails if this many more bytes would exceed the shard's limit on batches in flight.
 fn check_room(cx: &Context<'_>, bytes: usize) -> Result<(), Fault> {
     let logged = cx.operations.iter().map(LoggedBatchOp::bytes);
-    let under_way: usize = cx.operations.iter::<BatchOp>().map(|it| it.bytes).chain(logged).sum();
+    let under_way: usize =
+        cx.operations.iter::<BatchOp>().map(|batch| batch.bytes).chain(logged).sum();
     if under_way > 0 && under_way + bytes > BATCHES_BYTES_MAX {
         return Err(overloaded("too many batches are in progress"));
     }
@@ -550,7 +553,7 @@ impl BatchOp {
                 Some(self)
             }
             Stage::Replicating { ref replicas } => {
-                if !matches!(&self.goal, Goal::Write(it) if it.is_locked(cx.view, replicas)) {
+                if !matches!(&self.goal, Goal::Write(write) if write.is_locked(cx.view, replicas)) {
                     return self.give_up(cx, &replicas.problems(cx.view));
                 }
                 self.answer_unknown(cx, LockedReplicas::DETAIL);
@@ -568,7 +571,7 @@ impl BatchOp {
         };
         let (id, items) = (cx.operations.open(), std::mem::take(&mut writing.items));
         self.id = id;
-        cx.start(id, self, |it, cx| it.replicate(cx, items));
+        cx.start(id, self, |batch, cx| batch.replicate(cx, items));
         None
     }
 
@@ -652,8 +655,11 @@ impl BatchOp {
         } else {
             Vec::new()
         };
-        for (index, &node) in replicas.iter().enumerate().filter(|it| !relayed.contains(it.1)) {
-            let owns = |id: PartitionId| cx.view.layout().is_some_and(|it| it.holds(node, id));
+        for (index, &node) in
+            replicas.iter().enumerate().filter(|(_, node)| !relayed.contains(*node))
+        {
+            let owns =
+                |id: PartitionId| cx.view.layout().is_some_and(|layout| layout.holds(node, id));
             let items: Vec<_> = items.iter().filter(|(id, _)| owns(*id)).cloned().collect();
             let call = cx.operations.call(self.id, FIRST_REPLICA_REQUEST + index);
             let partition = items.first().expect("a member owns a key of the batch").0;
@@ -728,7 +734,7 @@ impl BatchOp {
 impl Writing {
     /// Whether the reply must wait for the end of a transaction.
     fn is_locked(&self, view: &ShardView, replicas: &Collector) -> bool {
-        let delay = |set: &ReplicaSet| self.locked.delay(view, (self.consistency, set), replicas);
+        let delay = |set: &ReplicaSet| self.locked.delay(view, self.consistency, set, replicas);
         !self.locked.is_empty() && self.replica_sets.iter().any(delay)
     }
 }

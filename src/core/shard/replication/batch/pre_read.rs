@@ -63,8 +63,9 @@ impl PreReads {
         };
         // A replayed batch supersedes nothing.
         let is_replay = matches!(kind, BatchKind::Finish(_));
-        let read =
-            items.iter().filter(|it| may_be_applied(&it.key) || !is_replay && must_supersede(it));
+        let read = items
+            .iter()
+            .filter(|item| may_be_applied(&item.key) || !is_replay && must_supersede(item));
         let name = |item: &Item| own_id.map(|id| Actor::of_attempts(id.mark(), &item.value));
         let left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
         let replica_set = cx.view.place(&left.first()?.0).ok()?.replica_set;

@@ -146,11 +146,12 @@ fn digests(items: Vec<(Key, Object)>, end: Option<Token>, unix_ms: u64) -> Vec<(
         let mut digest = Fingerprint::default();
         digest.add(&key.bucket.0.to_le_bytes());
         digest.add(&key.bytes);
-        for it in object.values() {
-            let numbers = [it.dot.actor.0, it.dot.seq, it.hlc.0, it.expiry_ms, it.tag.into()];
+        for entry in object.values() {
+            let numbers =
+                [entry.dot.actor.0, entry.dot.seq, entry.hlc.0, entry.expiry_ms, entry.tag.into()];
             digest.add(numbers.map(u64::to_le_bytes).as_flattened());
-            digest.add(&it.path);
-            digest.add(&it.payload);
+            digest.add(&entry.path);
+            digest.add(&entry.payload);
         }
         object.has_value().then(|| (key, digest.finish()))
     };

@@ -80,7 +80,7 @@ impl ContentCheck {
 
     fn note_ready_partitions(&mut self, cx: &Context<'_>) {
         self.inherited.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());
-        for owned in cx.partitions.iter().filter(|it| it.may(Duty::BeSource)) {
+        for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
             self.inherited.entry(owned.id()).or_insert_with(|| owned.clock().clone());
         }
     }

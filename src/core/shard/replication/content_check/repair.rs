@@ -1,8 +1,8 @@
 //! Repairs this replica's copies of some suspect keys, if no write in flight explains them.
 //!
-//! The clocks of a busy partition are never equal, so the [stages](Stage) show instead that all
-//! copies of one key reflect the same events. Throughout, a key is dropped as soon as a record is
-//! put here at its token. For a key that remains:
+//! The clocks of a busy partition are never equal, so the [stages](RepairStage) show instead that
+//! all copies of one key reflect the same events. Throughout, a key is dropped as soon as a record
+//! is put here at its token. For a key that remains:
 //!
 //! * Every holder had this replica's events before its copy was read.
 //! * This replica has since gained every event that any holder had afterwards, and none was of this
@@ -38,7 +38,7 @@ pub(super) struct RepairOp {
     holders: Vec<NodeId>,
     /// Each key with the copy of each holder.
     suspects: Vec<(Key, Vec<Option<Object>>)>,
-    stage: Stage,
+    stage: RepairStage,
     /// The requests that the stage waits for. Each has its own index, in groups of one per holder.
     awaited: BTreeSet<usize>,
     /// This replica's clock at the start, and later joined with those of all holders.
@@ -48,7 +48,7 @@ pub(super) struct RepairOp {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RepairStage {
     /// Waits until every holder has the events that this replica had at the start.
     AwaitingHolders,
     ReadingCopies,
@@ -108,7 +108,7 @@ impl RepairOp {
             awaited: (1..holders.len()).collect(),
             holders,
             suspects,
-            stage: Stage::AwaitingHolders,
+            stage: RepairStage::AwaitingHolders,
             clock: owned.clock().clone(),
             next_poll: cx.now.mono.plus_ms(ROUND_MS),
             deadline: cx.now.mono.plus_ms(TIMEOUT_MS.into()),
@@ -162,8 +162,8 @@ impl RepairOp {
         self.suspects.retain(|(key, _)| owned.dot_log.unchanged.contains(&key.token));
         let holders = self.holders.len();
         match self.stage {
-            Stage::AwaitingHolders => {
-                self.stage = Stage::ReadingCopies;
+            RepairStage::AwaitingHolders => {
+                self.stage = RepairStage::ReadingCopies;
                 for index in FIRST_KEY * holders..(FIRST_KEY + self.suspects.len()) * holders {
                     let key = self.suspects[index / holders - FIRST_KEY].0.clone();
                     let read = |call| Message::read_object(call, self.partition, key, TIMEOUT_MS);
@@ -171,14 +171,18 @@ impl RepairOp {
                     self.awaited.insert(index);
                 }
             }
-            Stage::ReadingCopies => {
-                self.stage = Stage::ReadingClocks;
+            RepairStage::ReadingCopies => {
+                self.stage = RepairStage::ReadingClocks;
                 self.awaited.extend((0..holders).map(|holder| CLOCKS_AFTER * holders + holder));
                 self.poll(cx);
             }
-            Stage::ReadingClocks | Stage::CatchingUp => {
-                self.stage = Stage::CatchingUp;
-                if owned.clock().includes(&self.clock) || planted(ExtraBug::LagTakenForDivergence) {
+            RepairStage::ReadingClocks | RepairStage::CatchingUp => {
+                self.stage = RepairStage::CatchingUp;
+                let mut has_caught_up = owned.clock().includes(&self.clock);
+                if planted(ExtraBug::LagTakenForDivergence) {
+                    has_caught_up = true;
+                }
+                if has_caught_up {
                     self.repair(cx, check);
                     return self.end(cx, check);
                 }
@@ -206,7 +210,7 @@ impl RepairOp {
             }
             sometimes!("a content check repaired a key");
             let dots = Dots::from_iter([owned.next_dot()]);
-            let mut record = owned.led_record((key.clone(), &copies[0]), object, dots);
+            let mut record = owned.led_record(key.clone(), &copies[0], object, dots);
             record.cause = Cause::Comparison;
             let item = owned.item(&record);
             let depends_on = cx.partitions.store(cx.table, [record].into(), None);

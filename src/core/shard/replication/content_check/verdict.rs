@@ -54,8 +54,8 @@ pub(super) fn corrected(
         Some(theirs) => !is_same(entry, theirs),
         None => !may_be_purged(entry.dot),
     };
-    let is_wrong =
-        own.values().any(|it| differs(it, &right)) || right.values().any(|it| differs(it, own));
+    let is_wrong = own.values().any(|entry| differs(entry, &right))
+        || right.values().any(|entry| differs(entry, own));
     is_wrong.then_some(right)
 }
 
@@ -73,9 +73,14 @@ fn elected<'a>(copies: &'a [Object], dot: Dot, clock: &PartitionClock) -> Option
             && (!event.is_retry_marker() || concerns_version(event))
             && !copies.iter().any(|copy| copy.ctx.covers(event) && version(copy, dot).is_some())
     };
-    let has_cause =
-        |copy: &Object| copy.ctx.iter().any(is_cause) || planted(ExtraBug::RepairSpreadsLoss);
-    if lacking().count() > held().count() || lacking().any(|it| it.ctx.covers(dot) && has_cause(it))
+    let has_cause = |copy: &Object| {
+        if planted(ExtraBug::RepairSpreadsLoss) {
+            return true;
+        }
+        copy.ctx.iter().any(is_cause)
+    };
+    if lacking().count() > held().count()
+        || lacking().any(|copy| copy.ctx.covers(dot) && has_cause(copy))
     {
         return None;
     }

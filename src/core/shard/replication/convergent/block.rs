@@ -96,7 +96,7 @@ impl Block {
             })
         {
             let is_write = !edits.is_empty();
-            self.fault = self.ask(cx, (origin_for(cx, index), template), index, edits).err();
+            self.fault = self.ask(cx, origin_for(cx, index), template, index, edits).err();
             self.waiting.extend(self.fault.is_none().then_some((index, is_write)));
         }
         self.waiting.is_empty().then(|| self.finish(cx))
@@ -129,7 +129,8 @@ impl Block {
     fn ask(
         &self,
         cx: &mut Context<'_>,
-        (origin, template): (Origin, &Request),
+        origin: Origin,
+        template: &Request,
         index: usize,
         mut edits: Vec<Edit>,
     ) -> Result<(), Fault> {
@@ -208,7 +209,9 @@ fn edits_by_key(transaction: &Transaction) -> Result<Vec<Vec<Edit>>, Fault> {
     for statement in &transaction.statements {
         let arguments = Arguments::of(statement, transaction.bucket);
         let command = commands::find(arguments.at(0));
-        let Some(command) = command.filter(|it| it.group != Group::Read) else { continue };
+        let Some(command) = command.filter(|command| command.group != Group::Read) else {
+            continue;
+        };
         for at in command.key_indexes(arguments) {
             edits[index_of(arguments.key(at)?)].extend(edit_of(command, arguments, at)?);
         }
@@ -228,13 +231,13 @@ fn edit_of(
     Ok(match (command.route, command.edit) {
         (_, Some(parse)) => parse(arguments).ok(),
         (Route::Shortcut(Shortcut::Set), _) => match SetOptions::parse(arguments) {
-            Ok(it) if it.condition.is_some() || it.previous => {
+            Ok(options) if options.condition.is_some() || options.previous => {
                 return Err(needs_order("a SET that depends on the old value"));
             }
-            options => options.ok().map(|it| set(2, it.expiry)),
+            options => options.ok().map(|options| set(2, options.expiry)),
         },
         (Route::Shortcut(Shortcut::Setex), _) => {
-            options::of_setex(arguments).ok().map(|it| set(3, it))
+            options::of_setex(arguments).ok().map(|expiry| set(3, expiry))
         }
         (Route::Shortcut(Shortcut::Mset), _) => {
             (arguments.len() % 2 == 1).then(|| set(at + 1, Expiry::Never))

@@ -71,7 +71,8 @@ impl Leader {
 impl Draft {
     pub(crate) fn new(
         write: &ConvergentWrite,
-        (held, chunks): (&Object, &Chunks),
+        held: &Object,
+        chunks: &Chunks,
         leader: Leader,
     ) -> Result<Self, Refusal> {
         let mut draft = Self {
@@ -79,7 +80,7 @@ impl Draft {
             chunks: chunks
                 .named
                 .iter()
-                .map(|(&at, it)| (at, (it.clone(), Dots::new())))
+                .map(|(&at, chunk)| (at, (chunk.clone(), Dots::new())))
                 .collect_map(),
             is_rest_empty: chunks.is_rest_empty,
             head_bytes_max: chunks.head_bytes_max,
@@ -120,7 +121,7 @@ impl Draft {
         }
         if leader.supports_chunks {
             check_members(write)?;
-            let chunks = chunks.named.values().zip(draft.chunks.values().map(|it| &it.0));
+            let chunks = chunks.named.values().zip(draft.chunks.values().map(|(chunk, _)| chunk));
             chunks.chain([(held, &draft.object)]).try_for_each(check_record)?;
         } else {
             check_size(write, held, &draft.object)?;
@@ -164,7 +165,7 @@ impl Draft {
         {
             object.delete_attempts(|_| true, &VersionVector::new());
         }
-        plan.apply(&mut object.entries, (added, plan.expiry_ms), &mut self.leader);
+        plan.apply(&mut object.entries, added, plan.expiry_ms, &mut self.leader);
         plan.result
     }
 }
@@ -202,7 +203,8 @@ fn check_record((before, after): (&Object, &Object)) -> Result<(), Fault> {
 fn check_size(write: &ConvergentWrite, before: &Object, after: &Object) -> Result<(), Fault> {
     let [(had_count, had_bytes), (count, bytes)] = [before, after].map(|object| {
         let members = object.values().filter(|entry| kind_of(entry) != Kind::String);
-        let bytes: usize = members.clone().map(|it| it.path.len() + it.payload.len()).sum();
+        let bytes: usize =
+            members.clone().map(|entry| entry.path.len() + entry.payload.len()).sum();
         (members.count(), bytes as u64)
     });
     if bytes > write.bytes_max.max(had_bytes) {
@@ -230,7 +232,7 @@ pub(crate) fn mint_parts(
     assert!(owned.may(Duty::ServeReads), "only a Ready replica leads a write");
     let existed = draft.result() != 0;
     let Draft { object, chunks: drafted, leader, .. } = draft;
-    let of_chunks: BTreeSet<Dot> = drafted.values().flat_map(|it| &it.1).copied().collect();
+    let of_chunks: BTreeSet<Dot> = drafted.values().flat_map(|(_, dots)| dots).copied().collect();
     let all = (owned.peek_dot().seq..leader.next.seq).map(|_| owned.next_dot());
     let mut dots: Dots = all.filter(|dot| !of_chunks.contains(dot)).collect();
     // A removal needs a dot even if it removes nothing, because an earlier removal may not have
@@ -242,10 +244,10 @@ pub(crate) fn mint_parts(
 
     let changed = drafted.into_iter().filter(|(_, (_, dots))| !dots.is_empty());
     let record = |(number, (chunk, dots))| {
-        owned.led_record((chunk_key(&key, number), &chunks.named[&number]), chunk, dots)
+        owned.led_record(chunk_key(&key, number), &chunks.named[&number], chunk, dots)
     };
     let (chunks, siblings) = (changed.map(record).collect(), usize::from(object.has_value()));
-    let mut record = owned.led_record((key, stored), object, dots);
+    let mut record = owned.led_record(key, stored, object, dots);
     record.stamp = identity.map(|identity| stamp_of(identity, dot, existed, leader.unix_ms));
     (Minted::plain(WriteEffect::Change(record), dot, existed, siblings), chunks)
 }

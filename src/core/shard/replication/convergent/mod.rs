@@ -31,7 +31,7 @@ use crate::shard::view::placement::{has_ttl, is_block, reads_members};
 /// Translates a request if its bucket is convergent. Whatever would need the log is refused.
 pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), Refusal> {
     let Some(layout) = view.layout() else { return Ok(()) };
-    let Some(bucket) = request.op.bucket().filter(|&it| layout.is_convergent(it)) else {
+    let Some(bucket) = request.op.bucket().filter(|&bucket| layout.is_convergent(bucket)) else {
         return Ok(());
     };
     if request.previous && matches!(request.op, Op::Put { .. } | Op::Delete { .. }) {
@@ -58,7 +58,7 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     } else {
         None
     };
-    let sets_ttl = has_ttl(&request.op) || write.as_ref().is_some_and(|it| it.edit.has_ttl());
+    let sets_ttl = has_ttl(&request.op) || write.as_ref().is_some_and(|write| write.edit.has_ttl());
     if !view.supports(Capability::ConvergentExpiry) && (sets_ttl || is_block(&request.op)) {
         return Err(Capability::ConvergentExpiry
             .refusal("a TTL or MULTI in a convergent bucket")

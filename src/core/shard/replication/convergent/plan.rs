@@ -51,7 +51,9 @@ impl Plan {
             if shown_kind(held).is_some_and(|shown| shown != kind) {
                 return Err(Fault::from(Rejection::WrongType).into());
             }
-            plan.replaced.extend(held.values().filter(|it| kind_of(it) != kind).map(|it| it.dot));
+            plan.replaced.extend(
+                held.values().filter(|entry| kind_of(entry) != kind).map(|entry| entry.dot),
+            );
             named = by_name(held.entries.iter().chain(in_chunks), kind);
         }
         match edit {
@@ -68,7 +70,7 @@ impl Plan {
                     plan.result += 1;
                 }
             }
-            Edit::Expire(expiry, only_if) => plan.expire(held, (*expiry, *only_if), leader),
+            Edit::Expire(expiry, only_if) => plan.expire(held, *expiry, *only_if, leader),
             Edit::Set(value, expiry) => {
                 let expiry_ms = plan.resolve(*expiry, leader);
                 let added = vec![(Kind::String.tag(), (Bytes::new(), value.clone()))];
@@ -90,12 +92,14 @@ impl Plan {
     pub(super) fn apply(
         &self,
         entries: &mut Vec<Entry>,
-        (added, expiry_ms): (Vec<(u8, Pair)>, u64),
+        added: Vec<(u8, Pair)>,
+        expiry_ms: u64,
         leader: &mut Leader,
     ) {
         entries.retain(|entry| !self.continued.contains(&entry.dot));
-        let gone =
-            entries.extract_if(.., |it| self.replaced.binary_search(&it.dot).is_ok()).collect();
+        let gone = entries
+            .extract_if(.., |entry| self.replaced.binary_search(&entry.dot).is_ok())
+            .collect();
         for (tag, (path, payload)) in added {
             let entry = Entry::register(leader.take_dot(), leader.hlc, payload);
             let mut entry = Entry { expiry_ms, tag, path, ..entry };
@@ -112,17 +116,19 @@ impl Plan {
     }
 
     /// Replaces the expiries and leaves the value alone, so that it revives nothing.
-    fn expire(&mut self, held: &Object, (expiry, only_if): (Expiry, OnlyIf), leader: Leader) {
+    fn expire(&mut self, held: &Object, expiry: Expiry, only_if: OnlyIf, leader: Leader) {
         let (expiry_ms, tag) = (self.resolve(expiry, leader), Part::Expiry.tag());
         if !held.has_value() || !only_if.allows(self.expiry_ms, expiry_ms) {
             return;
         }
-        self.replaced.extend(held.entries.iter().filter(|it| it.tag == tag).map(|it| it.dot));
+        self.replaced
+            .extend(held.entries.iter().filter(|entry| entry.tag == tag).map(|entry| entry.dot));
         self.added.push((tag, (Bytes::new(), held.expiry_payload())));
         if planted(ExtraBug::ExpireRewritesParts) {
             self.replaced = held.dots().collect();
-            self.added
-                .extend(held.values().map(|it| (it.tag, (it.path.clone(), it.payload.clone()))));
+            self.added.extend(
+                held.values().map(|entry| (entry.tag, (entry.path.clone(), entry.payload.clone()))),
+            );
         }
         (self.expiry_ms, self.result) = (expiry_ms, 1);
     }
@@ -139,7 +145,8 @@ impl Plan {
         let entries = named.get(&name[..]).map_or(&[][..], Vec::as_slice);
         // A merge may have left a sum beyond 64 bits, which an increment can bring back.
         let fits = |sum: i128| i64::try_from(sum).is_ok();
-        let before = sum(entries).filter(|&it| fits(it) || fits(it.wrapping_add(by.into())));
+        let before =
+            sum(entries).filter(|&total| fits(total) || fits(total.wrapping_add(by.into())));
         let before = before.ok_or_else(|| match field {
             Some(_) => error("hash value is not an integer"),
             None => Fault::from(Rejection::NotAnInteger).into(),
@@ -153,14 +160,20 @@ impl Plan {
             (false, None) => Part::Share,
             (false, Some(_)) => Part::FieldShare,
         };
-        let takes_all = planted(ExtraBug::CounterTakesAllShares);
-        let is_own = |entry: &&Entry| takes_all || entry.dot.actor.tag() == actor.tag();
+        let is_own = |entry: &&Entry| entry.dot.actor.tag() == actor.tag();
         let mut own: Vec<&Entry> = of_parts(entries, [part]).filter(is_own).collect();
+        if planted(ExtraBug::CounterTakesAllShares) {
+            own = of_parts(entries, [part]).collect();
+        }
         self.continued = own.iter().map(|entry| entry.dot).collect();
         let is_restarted = own.iter().any(|entry| entry.dot.actor != actor);
         sometimes!("a counter went on from the share of an earlier actor", is_restarted);
-        let taken = if takes_all { sum(&own).unwrap_or(0) } else { 0 };
-        if takes_all || is_restarted && planted(ExtraBug::RestartForgetsShare) {
+        let mut taken = 0;
+        if planted(ExtraBug::CounterTakesAllShares) {
+            taken = sum(&own).unwrap_or(0);
+            own.clear();
+        }
+        if planted(ExtraBug::RestartForgetsShare) && is_restarted {
             own.clear();
         }
         let share = if leader.supports_runs {
@@ -182,7 +195,7 @@ impl Plan {
         distinct.extend(pairs.iter().cloned());
         for (name, value) in distinct {
             match named.get(&name[..]) {
-                Some(_) if kind == Kind::Set && planted(ExtraBug::AddKeepsOldDot) => continue,
+                Some(_) if planted(ExtraBug::AddKeepsOldDot) && kind == Kind::Set => continue,
                 Some(entries) => self.replace(entries),
                 None => self.result += 1,
             }

@@ -82,7 +82,7 @@ impl Replica {
             (chunks.named, chunks.head_bytes_max) =
                 (numbers.map(|it| (it, self.chunk(it))).collect(), bytes);
         }
-        let draft = Draft::new(&write, (&head, &chunks), leader).map_err(|refusal| {
+        let draft = Draft::new(&write, &head, &chunks, leader).map_err(|refusal| {
             let Refusal::Fault(fault) = refusal else { panic!("{refusal:?}") };
             fault
         })?;
@@ -95,7 +95,7 @@ impl Replica {
     }
 
     fn object(&self) -> Object {
-        self.partition.filled(Key::plain("k").token, self.stored.clone())
+        self.partition.fill_context(Key::plain("k").token, self.stored.clone())
     }
 
     fn receive(&mut self, object: Object) {
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     fn chunk(&self, number: u16) -> Object {
-        self.partition.filled(Token(0), self.chunks.get(&number).cloned().unwrap_or_default())
+        self.partition.fill_context(Token(0), self.chunks.get(&number).cloned().unwrap_or_default())
     }
 
     fn all_chunks(&self) -> Vec<(u16, Object)> {
@@ -118,7 +118,7 @@ impl Replica {
             let (before, spans) = (self.chunk(number), Spans::of(&self.object()));
             let item = ReplicaItem::of_state(chunk_key(&Key::plain("k"), number), chunk);
             if let Some(mut record) = self.partition.absorb(Some(before.clone()), item, false) {
-                self.partition.keep_resets(&mut record, (&before, &spans), (Hlc(0), 1));
+                self.partition.keep_resets(&mut record, &before, &spans, (Hlc(0), 1));
                 self.chunks.insert(number, record.object);
             }
         }
@@ -127,7 +127,7 @@ impl Replica {
     fn sweep(&mut self) {
         let spans = Spans::of(&self.object());
         for chunk in self.chunks.values_mut() {
-            let record = self.partition.rewrite((Key::plain("k"), chunk), |entries, next_dot| {
+            let record = self.partition.rewrite(Key::plain("k"), chunk, |entries, next_dot| {
                 spans.sweep(entries, (Hlc(0), 1), next_dot);
                 true
             });

@@ -183,13 +183,13 @@ impl OutcomeOp {
     }
 
     fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let is_applied = self.replicas.answers().any(|&it| it == Recollection::Applied);
+        let is_applied = self.replicas.answers().any(|&answer| answer == Recollection::Applied);
         if !is_applied && self.replicas.is_waiting() { Some(self) } else { self.finish(cx) }
     }
 
     fn finish(self, cx: &mut Context<'_>) -> Next<Self> {
         let Self { request_id: id, key, denies, .. } = self;
-        let count = |wanted| self.replicas.answers().filter(|&&it| it == wanted).count();
+        let count = |wanted| self.replicas.answers().filter(|&&answer| answer == wanted).count();
         let (applied, denied) = (count(Recollection::Applied), count(Recollection::Denied));
         if let Some(late) = self.late {
             let answered = if late.fences { denied } else { count(Recollection::Unheard) };
@@ -207,7 +207,7 @@ impl OutcomeOp {
             Settled { known: Known::Unknown, detail }
         };
         let left_ms = self.replicas.deadline().left_ms(cx.now.mono);
-        log_requests::ask_for_outcome(cx, self.origin, (id, key, left_ms), Some(settled));
+        log_requests::ask_for_outcome(cx, self.origin, id, key, left_ms, Some(settled));
         None
     }
 }

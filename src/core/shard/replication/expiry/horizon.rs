@@ -24,7 +24,8 @@ const CLOCK_RETRY_MS_MAX: u64 = 30_000;
 pub(crate) fn of(
     cx: &mut Context<'_>,
     partition: PartitionId,
-    (key, object): (&Key, &Object),
+    key: &Key,
+    object: &Object,
 ) -> Horizon {
     let (view, now) = (cx.view, cx.now);
     if object.ctx.has_pending_markers() {
@@ -44,7 +45,7 @@ pub(crate) fn of(
         let is_early =
             |at_ms: u64| due_ms < at_ms && at_ms.saturating_add(EXPIRED_KEPT_MS) <= now.unix_ms;
         let idle = idle_metadata(object).into_iter().map(idle_since_ms);
-        if let Some(at_ms) = object.expiries().chain(idle).filter(|&it| is_early(it)).min() {
+        if let Some(at_ms) = object.expiries().chain(idle).filter(|&at_ms| is_early(at_ms)).min() {
             sometimes!("a purge waited for the clocks of other members");
             horizon.retry_ms = Some((at_ms - due_ms).clamp(EXPIRY_CHECK_MS, CLOCK_RETRY_MS_MAX));
         }
@@ -56,7 +57,7 @@ pub(crate) fn of(
     }
     let holders = view.holders(partition);
     let has = |answered: ReplicaMask, node: NodeId| {
-        let index = holders.iter().position(|&it| it == node);
+        let index = holders.iter().position(|&holder| holder == node);
         view.is_me(node) || index.is_some_and(|index| answered & bit(index) != 0)
     };
     let level = if view.has_sites() { Consistency::Each } else { Consistency::Quorum };
@@ -70,7 +71,7 @@ pub(crate) fn of(
         // The margin is for a leader with a slower clock.
         horizon.until_ms = due_ms.min(of_majorities.stable_ms.saturating_sub(EXPIRED_KEPT_MS / 2));
     }
-    let idle = idle_metadata(object).into_iter().filter(|it| idle_since_ms(it) <= due_ms);
+    let idle = idle_metadata(object).into_iter().filter(|entry| idle_since_ms(entry) <= due_ms);
     let (stable, unstable): (_, Vec<Dot>) =
         idle.map(|entry| entry.dot).partition(|&dot| of_all.stable.contains(dot));
     horizon.metadata = stable;

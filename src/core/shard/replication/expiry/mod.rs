@@ -97,7 +97,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
         {
             recent.on_change(&key, &[]);
         }
-        let horizon = horizon::of(cx, partition, (&key, &object));
+        let horizon = horizon::of(cx, partition, &key, &object);
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         match owned.purged(key.clone(), &object, &horizon) {
             // On a full disk, do not rewrite a value just to shrink its context.
@@ -109,14 +109,15 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
                 purge_later(cx, token);
             }
             Some(record) => records.push(Box::new(record)),
-            None => reschedule(cx, partition, (&key, &object), horizon.retry_ms),
+            None => reschedule(cx, partition, &key, &object, horizon.retry_ms),
         }
     }
     if !records.is_empty() {
         cx.clocks.highest_purge_ms = cx.clocks.highest_purge_ms.max(cx.now.unix_ms);
         cx.counters.expired += count(&records);
-        let is_hidden = |it: &&Record| it.object.has_only_expired(cx.now.unix_ms);
-        let hidden = records.iter().map(|it| &**it).find(is_hidden).map(|it| it.key.bucket);
+        let is_hidden = |record: &&Record| record.object.has_only_expired(cx.now.unix_ms);
+        let hidden =
+            records.iter().map(|record| &**record).find(is_hidden).map(|record| record.key.bucket);
         cx.partitions.store(cx.table, records, None);
         // A sibling that expired later stays, and must not count again until the next check.
         if let Some(bucket) = hidden {
@@ -129,7 +130,8 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
 fn reschedule(
     cx: &mut Context<'_>,
     partition: PartitionId,
-    (key, object): (&Key, &Object),
+    key: &Key,
+    object: &Object,
     retry_ms: Option<u64>,
 ) {
     let (expiring, unix_ms) = (&mut cx.partitions.expiring, cx.now.unix_ms);

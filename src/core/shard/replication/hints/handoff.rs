@@ -93,7 +93,7 @@ impl Hints {
         let handoffs = self.targets.values().filter_map(|target| target.handoff);
         for id in handoffs.collect::<Vec<_>>() {
             let handoff = cx.operations.take_as::<Handoff>(id);
-            let operation = handoff.and_then(|it| it.on_fetched(cx, self, token));
+            let operation = handoff.and_then(|handoff| handoff.on_fetched(cx, self, token));
             cx.wait(id, operation);
         }
     }
@@ -124,8 +124,11 @@ impl Hints {
             stored_hint.acked & 1 << member != 0
                 || layout.is_given_up(node) && layout.stage() == Some(Stage::Moved)
         };
-        let is_delivered = layout.holders(partition).into_iter().enumerate().all(is_served);
-        if stored_hint.acked == 0 || !is_delivered && !planted(Bug::HintDeletedWhenSent) {
+        let mut is_delivered = layout.holders(partition).into_iter().enumerate().all(is_served);
+        if planted(Bug::HintDeletedWhenSent) {
+            is_delivered = true;
+        }
+        if stored_hint.acked == 0 || !is_delivered {
             return;
         }
         if let Some(entry) = self.targets.get_mut(&target) {
@@ -177,7 +180,7 @@ impl Handoff {
         let entry = hints.targets.entry(target).or_default();
         (entry.handoff, entry.retry_at) = (Some(id), NO_TIMER);
         let handoff = Self { id, target, ..Self::default() };
-        cx.start(id, Box::new(handoff), |it, cx| it.progress(cx, hints));
+        cx.start(id, Box::new(handoff), |handoff, cx| handoff.progress(cx, hints));
     }
 
     /// Handles a replica's acknowledgement or refusal.

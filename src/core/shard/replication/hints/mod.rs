@@ -328,7 +328,7 @@ impl Hints {
 
     /// Whether no hint is held, and none can still be found in the WAL.
     pub(crate) fn is_empty(&self, cx: &Context<'_>) -> bool {
-        self.bytes == 0 && self.recovery.as_ref().is_some_and(|it| it.is_done(cx))
+        self.bytes == 0 && self.recovery.as_ref().is_some_and(|recovery| recovery.is_done(cx))
     }
 
     /// The ring has changed, so every hint goes to the current holders of its partition.
@@ -386,8 +386,10 @@ impl Hints {
         );
         self.record_hint(target, name, StoredHint { bytes, seq, acked: 0 });
         self.retry_by(target, cx.now.mono.plus_ms(FIRST_DELIVERY_MS));
-        let depends_on = if planted(Bug::HintNotDurable) { Seq(0) } else { seq };
-        cx.ack(depends_on, from, call, None);
+        if planted(Bug::HintNotDurable) {
+            return cx.ack(Seq(0), from, call, None);
+        }
+        cx.ack(seq, from, call, None);
     }
 
     /// Whether a hint may be kept here.

@@ -27,7 +27,11 @@ impl LockedReplicas {
 
     /// Removes `node`, and returns whether it was among the locked replicas.
     pub(crate) fn remove(&mut self, node: NodeId) -> bool {
-        self.0.iter().position(|&it| it == node).map(|index| self.0.swap_remove(index)).is_some()
+        self.0
+            .iter()
+            .position(|&other| other == node)
+            .map(|index| self.0.swap_remove(index))
+            .is_some()
     }
 
     /// Records the first answer of a replica. Returns `false` for any other.
@@ -51,7 +55,8 @@ impl LockedReplicas {
     pub(crate) fn delay(
         &self,
         view: &ShardView,
-        (demand, set): (Demand, &[NodeId]),
+        demand: Demand,
+        set: &[NodeId],
         replicas: &Collector,
     ) -> bool {
         let is_locked = |node: &NodeId| self.0.contains(node);
@@ -60,6 +65,6 @@ impl LockedReplicas {
         set.iter().any(is_locked)
             && 2 * set.iter().filter(has_stored).count() > set.len()
             && Quorum::new(view, demand, set).awaits_intents()
-            && 2 * set.iter().filter(has_stored).filter(|it| !is_locked(it)).count() < set.len()
+            && 2 * set.iter().filter(has_stored).filter(|node| !is_locked(node)).count() < set.len()
     }
 }

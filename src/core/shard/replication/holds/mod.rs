@@ -45,14 +45,17 @@ const INQUIRY_MS: u64 = 200;
 /// Whether a quorum read of these keys must wait at this replica.
 #[inline]
 pub(crate) fn delays_read(owned: &Partition, keys: Keys) -> bool {
-    owned.locks.cover(keys) && owned.may(Duty::ServeReads) && !planted(ExtraBug::ReadPassesIntent)
+    if planted(ExtraBug::ReadPassesIntent) {
+        return false;
+    }
+    owned.locks.cover(keys) && owned.may(Duty::ServeReads)
 }
 
 /// Returns a request for a quorum read, unless it has to wait.
 #[inline]
 pub(crate) fn unless_locked(cx: &mut Context<'_>, from: NodeId, read: Message) -> Option<Message> {
     let wait = keys_of(&read).and_then(|(partition, keys)| {
-        let owned = cx.partitions.owned(partition).filter(|it| delays_read(it, keys))?;
+        let owned = cx.partitions.owned(partition).filter(|owned| delays_read(owned, keys))?;
         Wait::new(owned, keys, !owned.locks.is_unread)
     });
     let Some(wait) = wait else { return Some(read) };
@@ -68,10 +71,12 @@ pub(crate) fn unless_locked(cx: &mut Context<'_>, from: NodeId, read: Message) -
 pub(crate) fn wait_of_write(cx: &Context<'_>, partition: PartitionId, key: &Key) -> Option<Wait> {
     let owned = cx.partitions.owned(partition)?;
     let may_lack_locks = owned.may_lack_locks(cx.now.mono);
+    if planted(ExtraBug::WritePassesIntent) {
+        return None;
+    }
     if owned.locks.is_empty() && !may_lack_locks
         || key.bucket.is_internal()
         || cx.view.is_convergent(key.bucket)
-        || planted(ExtraBug::WritePassesIntent)
     {
         return None;
     }
@@ -94,8 +99,10 @@ pub(crate) fn wait_of_merge(
 /// Acknowledges a put to `node` once the `waits` are over.
 pub(crate) fn ack_later(
     cx: &mut Context<'_>,
-    (node, call): (NodeId, CallId),
-    (waits, depends_on): (Waits, Seq),
+    node: NodeId,
+    call: CallId,
+    waits: Waits,
+    depends_on: Seq,
     left_ms: u32,
 ) {
     sometimes!("the acknowledgement of a write waited for an intent", waits[0].has_lock());
@@ -137,7 +144,7 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) -> bool {
     cx.held.deadline = Some(now.plus_ms(POLL_MS));
     let patience_ms = INQUIRY_MS + 2 * cx.latency.round_trips.longest_ms();
     let is_late = |held: &&Held| now.ms_since(held.since) >= patience_ms;
-    if now >= cx.held.next_inquiry && cx.held.queue.first().is_some_and(|it| is_late(&it)) {
+    if now >= cx.held.next_inquiry && cx.held.queue.first().is_some_and(|held| is_late(&held)) {
         cx.held.next_inquiry = now.plus_ms(patience_ms);
         let waits = cx.held.queue.iter().take_while(is_late).flat_map(|held| &held.waits);
         let mut awaited = BTreeSet::new();
@@ -156,7 +163,7 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) -> bool {
 /// Whether background work must leave these keys alone for now. The log is then asked for its
 /// state, because an idle one would never say that an entry with a lock has failed.
 pub(crate) fn postpones(cx: &mut Context<'_>, partition: PartitionId, keys: Keys) -> bool {
-    let is_locked = cx.partitions.owned(partition).is_some_and(|it| it.locks.cover(keys));
+    let is_locked = cx.partitions.owned(partition).is_some_and(|owned| owned.locks.cover(keys));
     if is_locked && !cx.partitions.awaiting_barrier.contains(&partition) {
         cx.partitions.awaiting_barrier.push(partition);
         cx.held.deadline.get_or_insert(cx.now.mono.plus_ms(POLL_MS));

@@ -31,7 +31,7 @@ pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
 }
 
 pub(super) fn read_ledger(cx: &mut Context<'_>, partition: PartitionId) {
-    let is_unread = cx.partitions.owned(partition).is_some_and(|it| it.locks.is_unread);
+    let is_unread = cx.partitions.owned(partition).is_some_and(|owned| owned.locks.is_unread);
     let Some(layout) = cx.view.layout().filter(|_| is_unread) else { return };
     let key = Ledger::key(partition.tokens(layout.partitions));
     let may_be_repaired =

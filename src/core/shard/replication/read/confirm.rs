@@ -126,9 +126,11 @@ impl SharedReads {
         sometimes!("several reads were confirmed by one message", batch.reads.len() > 1);
         let counts = batch.peer[0].node == from && batch.ring_epoch == cx.view.ring_epoch();
         for (index, (read, object, depends_on)) in batch.reads.into_iter().enumerate() {
-            if counts && agreed.get(index) == Some(&true)
-                || planted(ExtraBug::SharedReadNotConfirmed)
-            {
+            let mut is_confirmed = counts && agreed.get(index) == Some(&true);
+            if planted(ExtraBug::SharedReadNotConfirmed) {
+                is_confirmed = true;
+            }
+            if is_confirmed {
                 let (origin, unsettled) = (Origin::Client(read.ticket), PartitionClock::new());
                 let (key, place, deadline) = (read.key(), &read.place, read.deadline);
                 Completed { origin, key, place, deadline, depends_on, context: false, unsettled }
@@ -197,9 +199,10 @@ impl Read {
     fn begin_alone(mut self, cx: &mut Context<'_>, late: Option<NodeId>) {
         let origin = Origin::Client(self.ticket);
         self.request.left_ms = self.deadline.left_ms(cx.now.mono);
-        let begun = cx.view.place(self.key()).and_then(|place| {
-            super::begin_avoiding(cx, origin, (&place, late), &self.request, None)
-        });
+        let begun = cx
+            .view
+            .place(self.key())
+            .and_then(|place| super::begin_avoiding(cx, origin, &place, late, &self.request, None));
         if let Err(fault) = begun {
             cx.fail(origin, fault);
         }
@@ -207,7 +210,7 @@ impl Read {
 }
 
 fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &[Versions]) {
-    let (partitions, mut newest) = (cx.view.layout().map_or(1, |it| it.partitions), Seq(0));
+    let (partitions, mut newest) = (cx.view.layout().map_or(1, |layout| layout.partitions), Seq(0));
     let agrees = |Versions(key, dots): &Versions| {
         read_settled(cx, key.token.partition(partitions), key, 0).is_some_and(
             |(object, depends_on)| {
@@ -229,8 +232,8 @@ fn read_settled(
 ) -> Option<(Object, Seq)> {
     cx.partitions
         .able_to(Duty::ServeReads, partition)
-        .filter(|it| !it.doubt.concerns(it, Some(key.token)))
-        .filter(|it| !holds::delays_read(it, Keys::At(key.token)))?;
+        .filter(|owned| !owned.doubt.concerns(owned, Some(key.token)))
+        .filter(|owned| !holds::delays_read(owned, Keys::At(key.token)))?;
     match serve::read_local(cx, partition, key, full_up_to, false) {
         Local::Answer(ReadAnswer::Object(object), depends_on) => Some((object, depends_on)),
         Local::Answer(..) | Local::Blocked => None,

@@ -152,7 +152,8 @@ impl CountOp {
         if request.variation == Some(Variation::OwnSlots) && !cx.view.has_primary() {
             partitions.retain(|&number| {
                 let id = PartitionId(u16::try_from(number).expect("it numbers a partition"));
-                cx.view.replicas(id).iter().copied().find(|&it| cx.view.reaches(it)) == cx.view.me()
+                cx.view.replicas(id).iter().copied().find(|&node| cx.view.reaches(node))
+                    == cx.view.me()
             });
         }
         let id = cx.operations.open();
@@ -182,7 +183,7 @@ impl CountOp {
             let Some(reports) = survey.quorum(cx.view, number) else { return true };
             let answers = reports
                 .iter()
-                .map(|it| (if self.is_upper_bound { 0 } else { it.events }, it.keys()));
+                .map(|report| (if self.is_upper_bound { 0 } else { report.events }, report.keys()));
             self.sum += answers.max().map_or(0, |(_, keys)| keys);
             false
         });

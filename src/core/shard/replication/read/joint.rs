@@ -53,7 +53,7 @@ impl ReadOp {
         let is_strict = self.consistency.is_strict && self.pending_write.is_none();
         let joint = cx.view.joint_replicas(partition).filter(|_| is_strict);
         let quorum = joint.map(|joint| Quorum::new(cx.view, self.consistency.majority(), joint));
-        let Some((joint, quorum)) = joint.zip(quorum.filter(|it| it.has_members())) else {
+        let Some((joint, quorum)) = joint.zip(quorum.filter(|quorum| quorum.has_members())) else {
             return self.show(cx, object);
         };
         let mut acks = Collector::of_all(quorum.members(), cx.now.mono, self.replicas.deadline());

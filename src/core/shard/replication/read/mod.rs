@@ -130,14 +130,15 @@ pub(crate) fn begin_at(
     request: &Request,
     pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
-    begin_avoiding(cx, origin, (place, None), request, pending_write)
+    begin_avoiding(cx, origin, place, None, request, pending_write)
 }
 
 /// Like `begin_at`, but the replica that has just been `late` is asked last.
 fn begin_avoiding(
     cx: &mut Context<'_>,
     origin: Origin,
-    (place, late): (&KeyPlacement, Option<NodeId>),
+    place: &KeyPlacement,
+    late: Option<NodeId>,
     request: &Request,
     pending_write: Option<PendingWrite>,
 ) -> Result<(), Fault> {
@@ -155,7 +156,7 @@ fn begin_avoiding(
     let (context, wants_context) = (request.context, request.context || pending_write.is_some());
     let full_up_to = outline::wanted_bytes(cx.view, request);
     let owned = cx.partitions.owned(place.partition);
-    let was_locked = owned.is_some_and(|it| holds::delays_read(it, Keys::At(key.token)));
+    let was_locked = owned.is_some_and(|owned| holds::delays_read(owned, Keys::At(key.token)));
     // Fast path: one answer is enough and this replica can give it.
     if needed == 1
         && owned.is_some()
@@ -167,9 +168,12 @@ fn begin_avoiding(
     {
         let (witness, clocks_at) =
             serve::session_clocks(cx, place.partition, key, session.as_deref());
-        let knows = |seen| witness.as_ref().is_some_and(|it| it.known.lacks(seen) == 0);
-        let knows_all = session.as_deref().is_none_or(knows);
-        if knows_all || planted(Bug::SessionIgnored) {
+        let knows = |seen| witness.as_ref().is_some_and(|witness| witness.known.lacks(seen) == 0);
+        let mut knows_all = session.as_deref().is_none_or(knows);
+        if planted(Bug::SessionIgnored) {
+            knows_all = true;
+        }
+        if knows_all {
             let depends_on = depends_on.max(clocks_at);
             let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
             let completed =
@@ -289,7 +293,9 @@ impl ReadOp {
     ) -> Next<Self> {
         if let Some(confirming) = &mut self.confirming {
             confirming.on_ack(by, refusal);
-        } else if let Some(call) = self.replicas.call_of(by).filter(|it| is_repairing(&it.state)) {
+        } else if let Some(call) =
+            self.replicas.call_of(by).filter(|call| is_repairing(&call.state))
+        {
             call.state = CallState::of(refusal, Answer::Repaired);
         } else {
             return Some(self);
@@ -356,7 +362,8 @@ impl ReadOp {
     fn ask_again(&mut self, cx: &mut Context<'_>, request_index: usize, full_up_to: u32) {
         let now = cx.now.mono;
         let partition = self.place.partition;
-        let is_hurried = |it: &PendingWrite| !it.awaits_intents(cx.view, &self.place.replica_set);
+        let is_hurried =
+            |write: &PendingWrite| !write.awaits_intents(cx.view, &self.place.replica_set);
         let passes_lock = self.was_locked && self.pending_write.as_ref().is_some_and(is_hurried);
         // A lost record is replaced by what the others answer, whatever the level.
         let is_settled = must_settle(self.consistency, self.quorum(cx.view)) && !passes_lock
@@ -418,7 +425,11 @@ impl ReadOp {
         let first = self.first_object();
         let needs_contexts = self.pending_write.as_ref().is_some_and(|write| {
             write.needs_contexts()
-                || self.replicas.answers().filter_map(object).any(|it| it.ctx.has_pending_markers())
+                || self
+                    .replicas
+                    .answers()
+                    .filter_map(object)
+                    .any(|object| object.ctx.has_pending_markers())
         });
         if let Some(first) = first
             && !needs_contexts
@@ -449,7 +460,7 @@ impl ReadOp {
 
     /// The request index of the first answer with an object.
     fn first_object(&self) -> Option<usize> {
-        self.replicas.iter().position(|it| matches!(it.answer(), Some(Answer::Object(_))))
+        self.replicas.iter().position(|call| matches!(call.answer(), Some(Answer::Object(_))))
     }
 
     /// Discards all answers, also those in flight, and turns to these replicas.
@@ -465,15 +476,19 @@ impl ReadOp {
     /// Whether an answer has members of a convergent set or hash.
     fn has_members(&self) -> bool {
         let objects = self.replicas.answers().filter_map(object);
-        objects.flat_map(|it| &it.entries).any(|entry| entries::kind_of(entry) != Kind::String)
-            && !planted(ExtraBug::MemberShownBeforeRepair)
+        if planted(ExtraBug::MemberShownBeforeRepair) {
+            return false;
+        }
+        objects
+            .flat_map(|object| &object.entries)
+            .any(|entry| entries::kind_of(entry) != Kind::String)
     }
 
     /// Handles a shortage of usable answers. If some replicas lost their record and all the others
     /// answer, the lost records are repaired first. Otherwise the read fails.
     fn repair_lost(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let may_repair = self.count(is_unknown) > 0 && self.count(is_expected) > 0;
-        let may_count = |it: &State| is_expected(it) || is_unknown(it);
+        let may_count = |state: &State| is_expected(state) || is_unknown(state);
         if !may_repair || !self.has_quorum(cx.view, may_count) {
             return self.fail(cx);
         }
@@ -520,7 +535,7 @@ impl ReadOp {
             if let (Answered(Answer::Object(object)), Some(owned)) =
                 (&mut call.state, cx.partitions.owned(self.place.partition))
             {
-                *object = owned.filled(self.key.token, std::mem::take(object));
+                *object = owned.fill_context(self.key.token, std::mem::take(object));
             }
         }
     }
@@ -534,7 +549,7 @@ impl ReadOp {
     /// replaced, so it counts only once every replica has answered.
     fn merged(&self) -> Object {
         let has_all_replicas = self.has_all_replicas();
-        let counts = |it: &&Answer| has_all_replicas || !matches!(it, Answer::Unknown(_));
+        let counts = |answer: &&Answer| has_all_replicas || !matches!(answer, Answer::Unknown(_));
         let objects = self.replicas.answers().filter(counts).filter_map(object);
         objects.fold(Object::default(), |merged, object| reconcile(&merged, object))
     }

@@ -37,7 +37,9 @@ impl Operation for OccupancyOp {
         }
         let reply = listing(self.partitions.clone().filter(|&number| {
             self.survey.quorum(cx.view, number).is_none_or(|reports| {
-                reports.iter().any(|it| !it.is_empty() || it.events != reports[0].events)
+                reports
+                    .iter()
+                    .any(|report| !report.is_empty() || report.events != reports[0].events)
             })
         }));
         cx.finish(self.origin, reply)

@@ -27,8 +27,11 @@ impl ReadOp {
     pub(super) fn resolve_outlines(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let must_copy =
             self.consistency.is_strict && cx.view.joint_replicas(self.place.partition).is_some();
-        if let Some(first) = self.first_object()
-            && (self.agrees(first) || planted(ExtraBug::OutlinesNotCompared))
+        let mut agreed = self.first_object().filter(|&first| self.agrees(first));
+        if planted(ExtraBug::OutlinesNotCompared) {
+            agreed = self.first_object();
+        }
+        if let Some(first) = agreed
             && self.knows_enough()
             && self.count(is_unknown) == 0
             && !must_copy

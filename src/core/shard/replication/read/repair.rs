@@ -20,7 +20,7 @@ impl ReadOp {
     ) -> Next<Self> {
         let is_stale = |state: &State| {
             repairs_lost && is_unknown(state)
-                || matches!(state, Answered(Answer::Object(it)) if !self.is_same(it, &merged))
+                || matches!(state, Answered(Answer::Object(held)) if !self.is_same(held, &merged))
         };
         let stale: Vec<usize> = (0..self.replicas.len())
             .filter(|&index| is_stale(&self.replicas[index].state))
@@ -45,20 +45,21 @@ impl ReadOp {
         cx: &mut Context<'_>,
         merged: Object,
     ) -> Next<Self> {
-        if self.are_enough_copies(cx.view, |it| self.is_durable(it, &merged)) {
+        if self.are_enough_copies(cx.view, |state| self.is_durable(state, &merged)) {
             return self.conclude(cx, merged);
         }
-        while !self
-            .are_enough_copies(cx.view, |it| self.is_durable(it, &merged) || is_repairing(it))
-        {
+        while !self.are_enough_copies(cx.view, |state| {
+            self.is_durable(state, &merged) || is_repairing(state)
+        }) {
             if !self.repair_substitute(cx, &merged) {
                 return self.fail(cx);
             }
         }
         sometimes!("a strict read waited for its read repair");
         self.repairing = Some(merged);
-        self.replicas
-            .wait_for_slowest(cx, |it| is_repairing(&it.state).then_some(Patience::Write(it.node)));
+        self.replicas.wait_for_slowest(cx, |call| {
+            is_repairing(&call.state).then_some(Patience::Write(call.node))
+        });
         Some(self)
     }
 
@@ -133,8 +134,11 @@ impl ReadOp {
     /// may be the only one that knows what that version replaced.
     fn has_orphan(&self) -> bool {
         let answers = || self.replicas.answers();
-        let is_known =
-            |dot| answers().any(|it| matches!(it, Answer::Object(it) if it.ctx.covers(dot)));
-        answers().any(|it| matches!(it, Answer::Unknown(left) if !left.dots().all(is_known)))
+        let is_known = |dot| {
+            answers()
+                .any(|answer| matches!(answer, Answer::Object(object) if object.ctx.covers(dot)))
+        };
+        answers()
+            .any(|answer| matches!(answer, Answer::Unknown(left) if !left.dots().all(is_known)))
     }
 }

@@ -106,7 +106,7 @@ impl Operation for ScanOp {
             return survey.wake();
         }
         let all = self.ranges.iter().map(|range| &range.query.replicas);
-        all.filter(|it| it.has_candidates()).map(Collector::wake).fold(self.ends(), Mono::min)
+        all.filter(|range| range.has_candidates()).map(Collector::wake).fold(self.ends(), Mono::min)
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -122,7 +122,7 @@ impl Operation for ScanOp {
             Event::Answer(by, Message::PageReply { items, known, next, refusal, .. }) => {
                 let page =
                     CallState::of(refusal, ReplicaPage { items, known: known.bases(), next });
-                let range = self.ranges.iter_mut().find(|it| it.index() == by.request_index);
+                let range = self.ranges.iter_mut().find(|range| range.index() == by.request_index);
                 if !range.is_some_and(|range| range.query.record(cx, by.from, page)) {
                     return Some(self);
                 }
@@ -133,12 +133,15 @@ impl Operation for ScanOp {
             }
             Event::Timer => self.replace_silent(cx),
             Event::ViewChange => {
-                self.ranges.iter_mut().for_each(|it| it.query.replicas.lose_unreachable(cx.view));
+                self.ranges
+                    .iter_mut()
+                    .for_each(|range| range.query.replicas.lose_unreachable(cx.view));
             }
             Event::RingChange => {
                 // The replica sets may have changed, so ask again for what is not in the page yet.
                 self.id = cx.operations.open();
-                self.next = self.ranges.front().map_or(self.next, |it| it.query.partition.0.into());
+                self.next =
+                    self.ranges.front().map_or(self.next, |range| range.query.partition.0.into());
                 self.ranges.clear();
                 cx.start(self.id, self, Self::advance);
                 return None;
@@ -247,7 +250,7 @@ impl ScanOp {
         {
             // Twice as many partitions as should fill the page.
             let width = (2 * self.limit * sampled).checked_div(occupied);
-            let width = width.and_then(|it| u32::try_from(it).ok()).unwrap_or(self.end);
+            let width = width.and_then(|width| u32::try_from(width).ok()).unwrap_or(self.end);
             let (subject, demand) = (Subject::Bucket(bucket), self.consistency);
             let partitions = self.next..self.end.min(self.next + width);
             let question = Question { subject, partitions, demand };

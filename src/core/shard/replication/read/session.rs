@@ -38,11 +38,15 @@ impl ReadOp {
 
     /// Whether the responding replicas together have every event that the session has seen.
     pub(super) fn knows_enough(&self) -> bool {
-        let Some(seen) = self.session.as_ref().filter(|_| !planted(Bug::SessionIgnored)) else {
+        if planted(Bug::SessionIgnored) {
+            return true;
+        }
+        let Some(seen) = &self.session else {
             return true;
         };
         let mut known = PartitionClock::new();
-        let counted = self.replicas.iter().zip(&self.known).filter(|(it, _)| is_usable(&it.state));
+        let counted =
+            self.replicas.iter().zip(&self.known).filter(|(call, _)| is_usable(&call.state));
         counted.for_each(|(_, clock)| known.join(clock));
         known.lacks(seen) == 0
     }

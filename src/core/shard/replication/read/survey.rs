@@ -103,7 +103,10 @@ impl Survey {
 
     /// All reports on a partition, each with its sender.
     pub(crate) fn reports(&self, number: u32) -> &[(NodeId, Report)] {
-        self.question.index_of(number).and_then(|it| self.reports.get(it)).map_or(&[], |it| it)
+        self.question
+            .index_of(number)
+            .and_then(|index| self.reports.get(index))
+            .map_or(&[], |reports| reports)
     }
 
     /// The reports on a partition that count, if they are a quorum. Call it in the step in which
@@ -113,7 +116,7 @@ impl Survey {
         let quorum = Quorum::new(view, demand, view.replicas(reports.first()?.1.partition));
         let must_settle = super::must_settle(demand, quorum);
         let counted = reports.iter().filter(|(node, report)| {
-            quorum.members().any(|it| it == *node) && !(must_settle && report.is_in_doubt)
+            quorum.members().any(|member| member == *node) && !(must_settle && report.is_in_doubt)
         });
         let is_met = quorum.is_met(|node| counted.clone().any(|(from, _)| *from == node));
         is_met.then(|| counted.map(|(_, report)| report).collect())
@@ -122,9 +125,12 @@ impl Survey {
     /// The partitions in which a scan of a quorum would have found nothing, in order.
     pub(crate) fn empty_partitions(&self, view: &ShardView) -> Vec<u32> {
         let is_empty = |reports: SmallVec<[&Report; 3]>| {
-            reports.iter().all(|it| it.is_empty())
-                || planted(ExtraBug::ScanTrustsEmptyReplica)
-                    && reports.iter().any(|it| it.is_empty())
+            if planted(ExtraBug::ScanTrustsEmptyReplica)
+                && reports.iter().any(|report| report.is_empty())
+            {
+                return true;
+            }
+            reports.iter().all(|report| report.is_empty())
         };
         let numbers = self.question.partitions.clone();
         numbers.filter(|&number| self.quorum(view, number).is_some_and(is_empty)).collect()
@@ -152,7 +158,7 @@ impl Survey {
         sometimes!("one message reported on several partitions", reports.len() > 1);
         for report in reports {
             let index = self.question.index_of(report.partition.0.into());
-            if let Some(reports) = index.and_then(|it| self.reports.get_mut(it)) {
+            if let Some(reports) = index.and_then(|index| self.reports.get_mut(index)) {
                 reports.push((by.from, report));
             }
         }

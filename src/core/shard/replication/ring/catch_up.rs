@@ -102,13 +102,16 @@ impl Ring {
         consensus: &dyn ConsensusLogs,
     ) {
         let (state, view, now) = (&mut self.catch_ups, cx.view, cx.now.mono);
-        if !view.supports(Capability::RingReports) || planted(ExtraBug::SettledWhileBehind) {
+        if planted(ExtraBug::SettledWhileBehind) {
+            return;
+        }
+        if !view.supports(Capability::RingReports) {
             return;
         }
         state.logs.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());
         (state.is_behind, state.is_watching) = (false, false);
         // A node that cannot store its start, as on a full disk, has not tried to connect yet.
-        state.started.take_if(|_| view.get().is_none_or(|it| it.actor.is_none()));
+        state.started.take_if(|_| view.get().is_none_or(|view| view.actor.is_none()));
         let is_starting = now.ms_since(*state.started.get_or_insert(now)) < LAG_MS_MAX;
         if std::mem::replace(&mut state.was_in_minority, is_in_minority(view))
             && !state.was_in_minority
@@ -117,8 +120,10 @@ impl Ring {
             state.pause_ms = 0;
         }
         let mut questions = Vec::new();
-        for owned in
-            cx.partitions.iter().filter(|it| it.may(Duty::BeSource) && view.serves(it.id()))
+        for owned in cx
+            .partitions
+            .iter()
+            .filter(|owned| owned.may(Duty::BeSource) && view.serves(owned.id()))
         {
             let (id, log) = (owned.id(), state.logs.entry(owned.id()).or_default());
             let (majority, lacks_vote) =

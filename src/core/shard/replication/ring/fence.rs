@@ -49,8 +49,11 @@ impl Ring {
             (0, message)
         };
         let own = cx.view.ring_epoch();
+        if planted(Bug::NoFence) {
+            return Some(message);
+        }
         // Published messages concern no replica, and must not be lost here.
-        if epoch == own || message.is_publication() || planted(Bug::NoFence) {
+        if epoch == own || message.is_publication() {
             return Some(message);
         }
         if epoch < own {

@@ -114,9 +114,11 @@ pub(super) fn ask_for_clocks(cx: &mut Context<'_>, partition: PartitionId, nodes
 pub(super) fn on_ask_clock(cx: &mut Context<'_>, from: NodeId, partition: PartitionId) {
     if let Some(owned) = cx.partitions.able_to(Duty::BeSource, partition) {
         let (clock, depends_on) = (owned.clock().clone(), owned.newest());
-        let is_full = !cx.may(Duty::TakeHandover)
-            && cx.view.supports(Capability::HandoverSkipsFullOwners)
-            && !planted(ExtraBug::JoinWaitsForFullOwners);
+        let mut is_full =
+            !cx.may(Duty::TakeHandover) && cx.view.supports(Capability::HandoverSkipsFullOwners);
+        if planted(ExtraBug::JoinWaitsForFullOwners) {
+            is_full = false;
+        }
         cx.send(depends_on, from, Message::Ring(RingMessage::Clock { partition, clock, is_full }));
     }
 }

@@ -192,7 +192,7 @@ impl Ring {
             leftover: count(self.purges.len()),
             rebuilding: rebuilding.map(Partition::id).collect(),
         };
-        let (before, last) = self.reported.as_ref().map(|(seq, it)| (*seq, it)).unzip();
+        let (before, last) = self.reported.as_ref().map(|(seq, report)| (*seq, report)).unzip();
         if last != Some(&report) {
             // Never an earlier put than before, so that reports cannot overtake one another.
             let depends_on = cx.partitions.iter().map(Partition::newest).chain(before).max();

@@ -115,7 +115,9 @@ impl Leftover {
         let whole = match &self.last_clock {
             Some(clock) => fill(object, clock),
             // The owners have these values, so even a part of the context can only help.
-            None if !self.needs(&object) && object.dots().all(|it| object.ctx.covers(it)) => object,
+            None if !self.needs(&object) && object.dots().all(|dot| object.ctx.covers(dot)) => {
+                object
+            }
             None => return None,
         };
         may_send.then(|| ReplicaItem::of_state(key, whole))
@@ -161,12 +163,16 @@ fn has_headroom(cx: &Context<'_>) -> bool {
 impl Ring {
     pub(super) fn advance_purges(&mut self, cx: &mut Context<'_>, ownership: &Ownership) {
         let Some(view) = cx.view.get() else { return };
-        let Some(layout) = view.layout.as_deref().filter(|it| it.ring_epoch() > 0) else { return };
+        let Some(layout) = view.layout.as_deref().filter(|layout| layout.ring_epoch() > 0) else {
+            return;
+        };
         if !std::mem::replace(&mut self.purges.is_listed, true) {
             for id in layout.partition_ids().filter(|&id| cx.partitions.belongs_here(id)) {
-                let is_early = planted(Bug::DroppedTooEarly)
-                    && cx.view.joint_replicas(id).is_some_and(|it| !it.contains(&view.me));
-                let is_given_up = cx.partitions.owned(id).is_none() || is_early;
+                let mut is_given_up = cx.partitions.owned(id).is_none();
+                if planted(Bug::DroppedTooEarly) {
+                    is_given_up |=
+                        cx.view.joint_replicas(id).is_some_and(|set| !set.contains(&view.me));
+                }
                 if is_given_up && has_records(cx.table, id.tokens(layout.partitions)) {
                     let stored = ownership.stored_clock(id).without_node(view.me.tag());
                     self.purges
@@ -191,7 +197,7 @@ impl Ring {
 
     /// Deletes a record that had to be read first, because only the record knows its key.
     pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
-        self.delete_leftovers(cx, (token, token));
+        self.delete_leftovers(cx, token, token);
         self.continue_purge(cx);
     }
 
@@ -201,8 +207,8 @@ impl Ring {
             let purges = &mut self.purges;
             if purges.current.is_none() {
                 let mut leftovers = purges.leftovers.iter();
-                let covered =
-                    leftovers.find(|(id, it)| it.coverage.is_on_all(cx.view.replicas(**id)));
+                let covered = leftovers
+                    .find(|(id, leftover)| leftover.coverage.is_on_all(cx.view.replicas(**id)));
                 let Some((&partition, _)) = covered else { return };
                 let from = Some(partition.tokens(layout.partitions).0);
                 purges.current = Some(Purge { partition, from, has_kept: false });
@@ -231,7 +237,7 @@ impl Ring {
             }
             purges.budget -= 1;
             let (_, last) = purge.partition.tokens(layout.partitions);
-            let reached = self.delete_leftovers(cx, (from, last));
+            let reached = self.delete_leftovers(cx, from, last);
             if let Some(purge) = &mut self.purges.current {
                 purge.from = reached.filter(|&token| token < last).map(|token| Token(token.0 + 1));
             }
@@ -239,11 +245,7 @@ impl Ring {
     }
 
     /// Deletes a window of the records in a range. Returns its last token if more remain.
-    fn delete_leftovers(
-        &mut self,
-        cx: &mut Context<'_>,
-        (from, to): (Token, Token),
-    ) -> Option<Token> {
+    fn delete_leftovers(&mut self, cx: &mut Context<'_>, from: Token, to: Token) -> Option<Token> {
         let purge = self.purges.current.as_mut()?;
         let leftover = self.purges.leftovers.get(&purge.partition)?;
         let (mut found, mut corrupt) = (Vec::new(), BTreeSet::new());

@@ -83,7 +83,10 @@ impl Transfers {
 
     /// Whether a partition was received in the change of this ring epoch.
     pub(crate) fn is_done(&self, partition: PartitionId, epoch: u32) -> bool {
-        planted(Bug::UnsyncedReplicaRead) || self.received.get(&partition) == Some(&epoch)
+        if planted(Bug::UnsyncedReplicaRead) {
+            return true;
+        }
+        self.received.get(&partition) == Some(&epoch)
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -126,7 +129,8 @@ impl Ring {
         let transfers = &mut self.transfers;
         transfers.fetching.clear();
         transfers.index = None;
-        let outdated: Vec<_> = transfers.received.extract_if(.., |_, it| *it < epoch).collect();
+        let outdated: Vec<_> =
+            transfers.received.extract_if(.., |_, received| *received < epoch).collect();
         for (id, epoch) in outdated {
             let record =
                 Record::without_event(marker_key(cx.view, id, epoch), id, Object::default());
@@ -178,7 +182,9 @@ impl Ring {
             let (requests, refusals) = requests.in_ring_order();
             (cx.now.mono.plus_ms(INDEX_MS), RequestIndex { requests, refusals })
         });
-        let start = index.requests.partition_point(|it| it.0 < first || Some(*it) <= page.after);
+        let start = index
+            .requests
+            .partition_point(|request| request.0 < first || Some(*request) <= page.after);
         let rest = index.requests[start..].iter().take_while(|(token, ..)| *token <= last);
         let listed: Vec<Cursor> = rest.take(PAGE_KEYS_MAX).copied().collect();
         let next = listed.last().copied().filter(|_| listed.len() == PAGE_KEYS_MAX);
@@ -265,7 +271,8 @@ pub(crate) fn sources(cx: &Context<'_>, id: PartitionId) -> Option<Vec<NodeId>> 
         return None;
     }
     if cx.partitions.owned(id)?.has_orphans {
-        let rest: Vec<_> = living_holders(cx.view, id).filter(|it| !sources.contains(it)).collect();
+        let rest: Vec<_> =
+            living_holders(cx.view, id).filter(|node| !sources.contains(node)).collect();
         sources.extend(rest);
     }
     sources.iter().all(|&node| cx.view.reaches(node)).then_some(sources)
@@ -278,7 +285,7 @@ pub(crate) fn living_holders(view: &ShardView, id: PartitionId) -> impl Iterator
 
 /// Whether a node was given up, and cannot be reached.
 pub(crate) fn is_dead(view: &ShardView, node: NodeId) -> bool {
-    !view.reaches(node) && view.layout().is_some_and(|it| it.is_given_up(node))
+    !view.reaches(node) && view.layout().is_some_and(|layout| layout.is_given_up(node))
 }
 
 /// Whether the sources meet every majority of a site, which alone may hold a write at `local`. A
@@ -289,7 +296,8 @@ fn covers_sites(cx: &Context<'_>, id: PartitionId, sources: &[NodeId]) -> bool {
     let Some(layout) = view.layout().filter(|layout| layout.has_sites()) else { return true };
     let is_change = view.me().is_some_and(|me| layout.must_receive(me, id));
     let is_ready = cx.partitions.able_to(Duty::BeSource, id).is_some();
-    let mut sites = view.living_sites(replicas).filter(|&it| is_change || it == view.own_site());
+    let mut sites =
+        view.living_sites(replicas).filter(|&site| is_change || site == view.own_site());
     sites.all(|site| {
         let members = layout.in_site(replicas, site);
         let usable = || members.iter().filter(|&&node| is_ready || !view.is_me(node));
@@ -311,7 +319,8 @@ fn store_requests(
     let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
     let now = cx.now.mono;
     for (token, stamp) in stamps {
-        let is_known = cx.partitions.owned(id).is_some_and(|it| it.clock().contains(stamp.dot));
+        let is_known =
+            cx.partitions.owned(id).is_some_and(|owned| owned.clock().contains(stamp.dot));
         let is_here = token.partition(partitions) == id;
         if !is_known || !is_here || !cx.requests.is_news(token, &stamp) {
             continue;

@@ -56,8 +56,10 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         unreachable!("the caller matched a Replicate");
     };
     if let Err(why) = check_merge(cx, from, partition, &items, cause) {
-        let is_reported = !(planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull);
-        return cx.ack(Seq(0), from, call, is_reported.then_some(why));
+        if planted(Bug::DiskFullAcknowledged) && why == Nack::DiskFull {
+            return cx.ack(Seq(0), from, call, None);
+        }
+        return cx.ack(Seq(0), from, call, Some(why));
     }
     let repairs_lost = repair.then_some(from);
     let (stored, depends_on) = match stored_objects(cx, partition, &items, repairs_lost) {
@@ -86,7 +88,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         cx.counters.clock_skews += 1;
     }
     // A write or a read repair has one key that transactions can use.
-    let wait = items.first().and_then(|it| holds::wait_of_merge(cx, partition, &it.key, cause));
+    let wait = items.first().and_then(|item| holds::wait_of_merge(cx, partition, &item.key, cause));
     let mut records = Records::with_capacity(items.len());
     for (mut item, stored) in items.into_iter().zip(stored) {
         if repair
@@ -115,7 +117,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         cx.ack(depends_on, from, call, wait.map(|_| Nack::Locked));
     }
     if let Some(wait) = wait {
-        holds::ack_later(cx, (from, call), ([wait].into(), depends_on), left_ms);
+        holds::ack_later(cx, from, call, [wait].into(), depends_on, left_ms);
     }
     // These writes had known dots and still removed values. They predate a loss of data at their
     // leader, which has since been given those values back. The other replicas hold them too.
@@ -141,7 +143,7 @@ pub(crate) fn absorb(
     };
     let position = cx.partitions.owned(partition)?.clock().log_position();
     let record = absorb_in_order(cx, partition, stored, item)?;
-    undo::keep(cx, (&former, position), &record);
+    undo::keep(cx, &former, position, &record);
     Some(record)
 }
 
@@ -151,13 +153,13 @@ fn absorb_chunk(
     stored: Option<Object>,
     item: ReplicaItem,
 ) -> Option<Record> {
-    let counters = stored.as_ref().filter(|it| it.values().any(has_runs)).cloned();
+    let counters = stored.as_ref().filter(|object| object.values().any(has_runs)).cloned();
     let mut record = absorb_in_order(cx, partition, stored, item)?;
     if let Some(before) = counters
         && let Some(spans) = cx.partitions.chunked.spans_of(&record.key).cloned()
     {
         let time = (cx.timestamp(), cx.now.unix_ms);
-        cx.partitions.owned_mut(partition)?.keep_resets(&mut record, (&before, &spans), time);
+        cx.partitions.owned_mut(partition)?.keep_resets(&mut record, &before, &spans, time);
     }
     Some(record)
 }
@@ -189,8 +191,11 @@ fn repeated_request(cx: &Context<'_>, partition: PartitionId, item: &ReplicaItem
     let stamp = item.stamp.filter(|_| item.object.ctx.has_retry_markers())?;
     let earlier = cx.requests.stamp(item.key.token, stamp.id, stamp.fingerprint())?;
     let clock = cx.partitions.able_to(Duty::ServeReads, partition)?.clock();
-    let entry =
-        item.object.entries.iter().find(|it| it.dot == stamp.dot && it.rid == stamp.id.mark())?;
+    let entry = item
+        .object
+        .entries
+        .iter()
+        .find(|entry| entry.dot == stamp.dot && entry.rid == stamp.id.mark())?;
     let is_rival = clock.contains(earlier.dot) && !clock.contains(stamp.dot);
     entry.name().filter(|_| is_rival)
 }
@@ -291,7 +296,7 @@ pub(crate) fn read_local(
         && let Some(dot) = cx.table.plain_event(key)
     {
         // No value is wanted, so skip the disk read.
-        let object = owned.filled(key.token, Object::of_event(dot));
+        let object = owned.fill_context(key.token, Object::of_event(dot));
         return Local::Answer(ReadAnswer::Object(object), owned.newest());
     }
     // A caller that wants neither a value nor a context only compares the dots.
@@ -310,7 +315,10 @@ pub(crate) fn read_local(
         Fetch::Waiting => return Local::Blocked,
     };
     if owned.is_rebuilding() {
-        return Local::Answer(ReadAnswer::Unknown(owned.filled(key.token, stored)), depends_on);
+        return Local::Answer(
+            ReadAnswer::Unknown(owned.fill_context(key.token, stored)),
+            depends_on,
+        );
     } else if !owned.may(Duty::ServeReads) {
         // The replica is starting, and nothing says so far that it has lost anything.
         return Local::Answer(ReadAnswer::Refused(Nack::Rebuilding), Seq(0));
@@ -325,9 +333,9 @@ pub(crate) fn read_local(
             .for_each(|entry| entry.shorten(cx.view.supports(Capability::NamedRounds)));
     }
     let bytes: usize = stored.entries.iter().map(Entry::bytes).sum();
-    let fits = u32::try_from(bytes).is_ok_and(|it| it <= full_up_to);
+    let fits = u32::try_from(bytes).is_ok_and(|bytes| bytes <= full_up_to);
     let answer = if fits || full_up_to <= OUTLINE_ONLY {
-        ReadAnswer::Object(owned.filled(key.token, stored))
+        ReadAnswer::Object(owned.fill_context(key.token, stored))
     } else {
         ReadAnswer::Digest(digest(stored.dots()))
     };
@@ -359,7 +367,7 @@ fn check_merge(
     // A delete may leave siblings, which bring nothing new to a replica that has seen them.
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
     let lacks_space = cx.is(Condition::DiskFull)
-        && items.iter().flat_map(|item| item.object.values()).any(|it| is_new(it.dot));
+        && items.iter().flat_map(|item| item.object.values()).any(|entry| is_new(entry.dot));
     // Memory grows with the keys, so a key that is here may change, for example in its expiry.
     let lacks_memory =
         cx.is(Condition::MemoryFull) && items.iter().any(|item| adds_key(cx.table, item));
@@ -391,7 +399,8 @@ fn stored_objects(
         if cx.queues.parked.blocks(item.key.token) {
             return Stored::Blocked(index);
         }
-        let is_kept = cx.partitions.owned(partition).is_some_and(|it| it.undo.needs_former(item));
+        let is_kept =
+            cx.partitions.owned(partition).is_some_and(|owned| owned.undo.needs_former(item));
         let plain = cx.table.plain_event(&item.key).filter(|_| !is_kept);
         if let Some(dot) = plain.filter(|&dot| item.object.supersedes(dot)) {
             // A value that is about to be replaced need not be read.
@@ -402,7 +411,7 @@ fn stored_objects(
         newest = newest.max(depends_on);
         match lookup {
             Fetch::Found(object)
-                if !object.is_void() && repair.is_some() && planted(Bug::ReadRepairDowngrades) =>
+                if planted(Bug::ReadRepairDowngrades) && !object.is_void() && repair.is_some() =>
             {
                 objects.push(None);
             }

@@ -409,7 +409,7 @@ impl Page {
         let next = last.token.0.checked_add(1).map(Token);
         let bucket = Some(self.filter.scan.bucket).filter(|_| !self.filter.compares());
         self.ahead.extend(found.into_iter().map(|entry| {
-            let is_skipped = bucket.is_some_and(|it| table.is_outside(&entry, it));
+            let is_skipped = bucket.is_some_and(|bucket| table.is_outside(&entry, bucket));
             (entry, if is_skipped { Prefetched::Read(None) } else { Prefetched::Unread })
         }));
         match next {
@@ -474,7 +474,8 @@ impl Filter {
     fn read(&self, table: &mut dyn Table, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
         if self.lists_names() {
             let outline = table.read_outline(entry);
-            if !matches!(&outline.0, Some((_, Lookup::Found(it))) if self.needs_values(it)) {
+            if !matches!(&outline.0, Some((_, Lookup::Found(object))) if self.needs_values(object))
+            {
                 return outline;
             }
         }
@@ -499,14 +500,17 @@ impl Filter {
     /// clock.
     fn prepare(&self, owned: &Partition, token: Token, stored: Object, has_rounds: bool) -> Object {
         let is_listed = self.compares() && (!self.scan.values || self.digests);
-        let mut object = if is_listed { stored } else { owned.filled(token, stored) };
+        let mut object = if is_listed { stored } else { owned.fill_context(token, stored) };
         if self.of == PageOf::Remains && owned.has_lost_context(token) {
             object.ctx = VersionVector::new();
         }
         if self.digests {
             object.entries.iter_mut().for_each(replace_value_by_digest);
         } else if !self.needs_values(&object) {
-            object.entries.iter_mut().for_each(|it| it.shorten(has_rounds && !self.compares()));
+            object
+                .entries
+                .iter_mut()
+                .for_each(|entry| entry.shorten(has_rounds && !self.compares()));
         }
         object
     }

@@ -44,7 +44,7 @@ pub(super) fn coordinate(
     let write = ConvergentWrite::of(&request.op).expect("the caller matched it");
     let (origin, place) = (admitted.origin, admitted.place);
     if let Asked::Chunks(gathered) = asked {
-        return commit_with_chunks(cx, admitted, (request, write), gathered);
+        return commit_with_chunks(cx, admitted, request, write, gathered);
     }
     let is_new = admitted.done.is_none();
     if is_new && asked == Asked::Nothing && is_retry(request) {
@@ -70,11 +70,11 @@ pub(super) fn coordinate(
     }
     if writing::needs_chunks(cx, &write.edit, &held.object) {
         let owned = cx.partitions.owned(place.partition).expect("a leader owns the partition");
-        let head = owned.filled(write.key.token, held.object);
-        writing::gather(cx, (Routing { origin, place }, request), head, has_quorum)?;
+        let head = owned.fill_context(write.key.token, held.object);
+        writing::gather(cx, Routing { origin, place }, request, head, has_quorum)?;
         return Ok(Admission::Asking);
     }
-    commit(cx, admitted, (request, write), (held, Chunks::default()))?;
+    commit(cx, admitted, request, write, (held, Chunks::default()))?;
     Ok(Admission::Done)
 }
 
@@ -82,13 +82,14 @@ pub(super) fn coordinate(
 fn commit_with_chunks(
     cx: &mut Context<'_>,
     admitted: &Admitted,
-    (request, write): (&Request, &ConvergentWrite),
+    request: &Request,
+    write: &ConvergentWrite,
     mut gathered: Box<Gathered>,
 ) -> Result<Admission, Fault> {
     let Admitted { origin, place, .. } = *admitted;
     gathered.check(&write.edit)?;
     match gathered.merge(cx, place.partition, write) {
-        Ok(held) => commit(cx, admitted, (request, write), held).map(|()| Admission::Done),
+        Ok(held) => commit(cx, admitted, request, write, held).map(|()| Admission::Done),
         Err(Miss::Corrupt) => Err(Fault::Damaged { damaged: 1 }),
         Err(Miss::Blocked(token)) => {
             let (request, asked) = (Box::new(request.clone()), Asked::Chunks(gathered));
@@ -101,10 +102,12 @@ fn commit_with_chunks(
 
 /// Whether a request is a convergent write of which another replica may have led an attempt.
 pub(crate) fn is_retry(request: &Request) -> bool {
+    if planted(ExtraBug::ConvergentRetryNotFenced) {
+        return false;
+    }
     request.attempt == Attempt::Again
         && request.request_id.is_some()
         && ConvergentWrite::of(&request.op).is_some()
-        && !planted(ExtraBug::ConvergentRetryNotFenced)
 }
 
 /// The outcome of a retry that can neither find an earlier attempt nor rule one out.
@@ -135,7 +138,8 @@ pub(crate) fn final_fault(request: &Request, fault: Fault) -> Fault {
 fn commit(
     cx: &mut Context<'_>,
     &Admitted { origin, place, needed, identity, done, keeps_losers, .. }: &Admitted,
-    (request, write): (&Request, &ConvergentWrite),
+    request: &Request,
+    write: &ConvergentWrite,
     (Versions { object, depends_on }, chunks): (Versions, Chunks),
 ) -> Result<(), Fault> {
     let (hlc, unix_ms) = (cx.timestamp(), cx.now.unix_ms);
@@ -145,14 +149,14 @@ fn commit(
         cx.require_trusted_clock()?;
     }
     let (mut extras, is_block) = (Extras::default(), matches!(write.edit, Edit::Block(_)));
-    let found = previous(request, &write.edit, (&object, &chunks), unix_ms)?;
+    let found = previous(request, &write.edit, &object, &chunks, unix_ms)?;
     let previous = found.as_ref().map(|entry| entry.payload.clone());
     let (key, wants_events) = (write.key.clone(), cx.partitions.stream.wants_key_events);
     let owned = cx.partitions.owned_mut(place.partition).expect("a leader owns the partition");
     let (result, mut minted, key_events) = if let Some(stamp) = done {
         sometimes!("the retry of a convergent write was answered from memory");
         let result = repeated_result(&write.edit, &object, &chunks).unwrap_or(stamp.existed.into());
-        extras.items = repeated_chunks(owned, (&key, stamp), chunks)?;
+        extras.items = repeated_chunks(owned, &key, stamp, chunks)?;
         (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
         let overwrite = if keeps_losers { Overwrite::None } else { cx.view.overwrite(&key) };
@@ -164,7 +168,7 @@ fn commit(
             supports_chunks,
             overwrite,
         };
-        let draft = match Draft::new(write, (&object, &chunks), leader) {
+        let draft = match Draft::new(write, &object, &chunks, leader) {
             Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
                 let existed = draft.object.has_value();
                 cx.answer(origin, depends_on, Reply::Unchanged { existed, shown: previous });
@@ -205,7 +209,7 @@ fn commit(
     let (consistency, left_ms) = (Demand::of_write(request), request.left_ms);
     let (previous, context) = (true, request.context);
     let goal = Goal { origin, place, request_id, needed, consistency, left_ms, previous, context };
-    super::store_and_replicate(cx, goal, (minted, key_events), extras, depends_on);
+    super::store_and_replicate(cx, goal, minted, key_events, extras, depends_on);
     Ok(())
 }
 
@@ -213,7 +217,8 @@ fn commit(
 fn previous(
     request: &Request,
     edit: &Edit,
-    (held, chunks): (&Object, &Chunks),
+    held: &Object,
+    chunks: &Chunks,
     unix_ms: u64,
 ) -> Result<Option<Entry>, Fault> {
     let Some(winner) = held.live_winner(unix_ms).filter(|_| request.previous) else {
@@ -232,7 +237,8 @@ fn previous(
 /// The chunks of a write that is known to be applied, so that they are replicated again too.
 fn repeated_chunks(
     owned: &Partition,
-    (key, stamp): (&Key, Stamp),
+    key: &Key,
+    stamp: Stamp,
     chunks: Chunks,
 ) -> Result<Vec<ReplicaItem>, Fault> {
     // Repair may have delivered the head of that write without its chunks.
@@ -241,7 +247,7 @@ fn repeated_chunks(
         return Err(Fault::OutcomeUnknown { request_id: stamp.id, detail });
     }
     let item = |(number, chunk)| {
-        let chunk = owned.filled(chunk_token(key, number), chunk);
+        let chunk = owned.fill_context(chunk_token(key, number), chunk);
         ReplicaItem::of_state(chunk_key(key, number), chunk)
     };
     Ok(chunks.named.into_iter().map(item).collect())
@@ -251,9 +257,12 @@ fn repeated_chunks(
 fn repeated_result(edit: &Edit, held: &Object, chunks: &Chunks) -> Option<i64> {
     let field = if let Edit::IncrementField(name, _) = edit { Some(&name[..]) } else { None };
     let name = field.or(matches!(edit, Edit::Increment(_)).then_some(&[]))?;
-    let members = members_in(held, chunks.named.values().cloned(), |it| it == chunk_of(name));
-    let own = members.iter().find(|it| it.0 == name && shown_kind(held) == edit.needed_kind());
-    let value: i128 = own.and_then(|it| str::from_utf8(&it.1).ok()?.parse().ok()).unwrap_or(0);
+    let members =
+        members_in(held, chunks.named.values().cloned(), |number| number == chunk_of(name));
+    let own =
+        members.iter().find(|(field, _)| *field == name && shown_kind(held) == edit.needed_kind());
+    let value: i128 =
+        own.and_then(|(_, value)| str::from_utf8(value).ok()?.parse().ok()).unwrap_or(0);
     Some(i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX }))
 }
 

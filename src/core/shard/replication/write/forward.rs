@@ -157,8 +157,8 @@ impl ForwardOp {
     fn on_ring_change(&mut self, view: &ShardView) {
         let Some(now) = view.replica_set(self.place.partition) else { return };
         let mut new = now.to_vec();
-        new.retain(|it| {
-            !self.place.replica_set.contains(it) && self.leaders.index_of(*it).is_none()
+        new.retain(|node| {
+            !self.place.replica_set.contains(node) && self.leaders.index_of(*node).is_none()
         });
         self.leaders.retain_candidates(|node| now.contains(&node));
         self.leaders.add_candidates(new.into_iter().rev());
@@ -228,17 +228,20 @@ impl ForwardOp {
 
     /// Whether this is a batch whose only possible leader is silent or sick.
     fn is_better_logged(&self, view: &ShardView) -> bool {
-        let is_sick =
-            |it: &Reply| matches!(it, Reply::Fault(it) if batch::failover::is_sickness(it));
+        let is_sick = |reply: &Reply| {
+            let Reply::Fault(fault) = reply else { return false };
+            batch::failover::is_sickness(fault)
+        };
         self.leaders.answers().all(is_sick)
             && batch::failover::needs_log(view, &self.request, &self.place)
     }
 
     /// Whether a second leader would not recognise the result of the first.
     fn has_one_leader(&self) -> bool {
-        self.request.takes()
-            || ConvergentWrite::of(&self.request.op).is_some()
-                && !planted(ExtraBug::ConvergentWriteFailsOver)
+        if planted(ExtraBug::ConvergentWriteFailsOver) {
+            return self.request.takes();
+        }
+        self.request.takes() || ConvergentWrite::of(&self.request.op).is_some()
     }
 
     /// Whether this writes a batch log, which must never have a second leader.

@@ -123,7 +123,7 @@ pub(crate) fn coordinate(
         && admitted.done.is_none()
         && let Some(winner) = held.object.live_winner(cx.now.unix_ms)
     {
-        if plan_at_leader(request, cx.view, (&held.object, cx.now.unix_ms), || false) == Path::Log {
+        if plan_at_leader(request, cx.view, &held.object, cx.now.unix_ms, || false) == Path::Log {
             return log_requests::submit_keyed(cx, origin, request.clone())
                 .map(|()| Admission::Done);
         }
@@ -226,7 +226,7 @@ fn load(
     let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
     log::check_batch_log(cx, log)?;
     let is_deletion = matches!(request.op, Op::Delete { .. })
-        && !found.iter().flat_map(|it| &it.entries).any(Entry::is_reset);
+        && !found.iter().flat_map(|object| &object.entries).any(Entry::is_reset);
     // A pre-read's result is stored with the local values, unless all are being deleted.
     let needs_value = log.is_some() || write.done.is_some() || found.is_some() && !is_deletion;
     let is_read = needs_value || value.is_some() && must_outrank(cx, &write.place, key);
@@ -313,7 +313,7 @@ fn commit(cx: &mut Context<'_>, op: &Op, goal: Goal, write: Write, held: Version
 #[inline]
 fn must_outrank(cx: &Context<'_>, place: &KeyPlacement, key: &Key) -> bool {
     place.replica_set.len() > 1 && cx.is_timestamp_uncertain(key)
-        || cx.partitions.owned(place.partition).is_some_and(|it| it.has_open_round(key.token))
+        || cx.partitions.owned(place.partition).is_some_and(|owned| owned.has_open_round(key.token))
 }
 
 /// A key's object without its value, if this write replaces the value and does not return it. This
@@ -364,7 +364,7 @@ fn removes(op: &Op, unix_ms: u64) -> bool {
     let is_past = |expiry: Expiry| matches!(expiry, Expiry::At(at_ms) if at_ms <= unix_ms);
     matches!(op, Op::Delete { .. })
         || ConvergentWrite::of(op).is_some_and(|write| {
-            write.edit.steps().iter().all(|it| it.is_removal() || matches!(it, Edit::Read(_)))
+            write.edit.steps().iter().all(|step| step.is_removal() || matches!(step, Edit::Read(_)))
         })
         || matches!(op, Op::Expire { expiry, .. } if is_past(*expiry))
         || matches!(op, Op::Put { key, value, .. } if is_log_of_deletes(key, value))

@@ -39,7 +39,7 @@ pub(super) fn goes_to_log(
                 || may_be_done(cx, request, &routing.place)
                 || delayed_since(cx.now.unix_ms, request).is_some())
     };
-    if plan_at_leader(request, cx.view, (found, cx.now.unix_ms), may_be_in_log) == Path::Plain {
+    if plan_at_leader(request, cx.view, found, cx.now.unix_ms, may_be_in_log) == Path::Plain {
         return false;
     }
     let (mut found, left_ms) = (fill_from_siblings(found.clone()), request.left_ms);

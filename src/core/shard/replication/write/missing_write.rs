@@ -43,7 +43,9 @@ pub(super) fn fetch(
     };
     let (view, now, is_local) = (cx.view, cx.now.mono, Demand::of_write(request).is_local());
     let mut others = routing.place.replica_set.to_vec();
-    others.retain(|&it| !view.is_me(it) && view.reaches(it) && (!is_local || view.is_near(it)));
+    others.retain(|&node| {
+        !view.is_me(node) && view.reaches(node) && (!is_local || view.is_near(node))
+    });
     let left_ms = Patience::AllOf(&others).limit(cx, request.left_ms / 2);
     if others.is_empty() || left_ms == 0 {
         return false;

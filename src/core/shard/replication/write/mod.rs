@@ -194,15 +194,17 @@ fn apply(cx: &mut Context<'_>, goal: Goal, write: Write, stored: Object, stored_
     if let Some(stamp) = minted.stamp() {
         cx.requests.insert(token, stamp, cx.now.mono);
     }
-    let key_events = intent.map(|it| it.events(&minted, cx.now.unix_ms)).unwrap_or_default();
-    store_and_replicate(cx, goal, (minted, key_events), Extras::default(), stored_at);
+    let key_events =
+        intent.map(|intent| intent.events(&minted, cx.now.unix_ms)).unwrap_or_default();
+    store_and_replicate(cx, goal, minted, key_events, Extras::default(), stored_at);
 }
 
 /// Stores a minted write, sends it to the other replicas, and replies once a quorum has it.
 fn store_and_replicate(
     cx: &mut Context<'_>,
     goal: Goal,
-    (minted, key_events): (Minted, Vec<KeyEvent>),
+    minted: Minted,
+    key_events: Vec<KeyEvent>,
     Extras { result, records, mut items }: Extras,
     stored_at: Seq,
 ) {
@@ -236,7 +238,7 @@ fn store_and_replicate(
     let wait = holds::wait_of_write(cx, partition, minted.effect.key())
         .filter(|_| Quorum::new(cx.view, consistency, &place.replica_set).awaits_intents());
     let (depends_on, item) =
-        store(cx, (minted.effect, records), stored_at, has_others || wait.is_some());
+        store(cx, minted.effect, records, stored_at, has_others || wait.is_some());
     let deadline = Deadline::after(cx.now.mono, left_ms);
     let id = cx.operations.open();
     if let Some(item) = item {
@@ -276,7 +278,8 @@ fn store_and_replicate(
 #[inline]
 fn store(
     cx: &mut Context<'_>,
-    (effect, mut records): (WriteEffect, Records),
+    effect: WriteEffect,
+    mut records: Records,
     stored_at: Seq,
     needs_item: bool,
 ) -> (Seq, Option<ReplicaItem>) {
@@ -330,7 +333,7 @@ impl WriteOp {
             self.locked.insert(me);
             let call = cx.operations.call(self.id, OWN_REQUEST);
             let left_ms = self.replicas.left_ms(cx.now.mono);
-            holds::ack_later(cx, (me, call), ([**wait].into(), Seq(0)), left_ms);
+            holds::ack_later(cx, me, call, [**wait].into(), Seq(0), left_ms);
         }
         let awaits_relays = cx.view.has_sites() && !self.consistency.is_local();
         self.sending(cx.now.mono).replicate(cx, awaits_relays);
@@ -339,7 +342,7 @@ impl WriteOp {
             self.replicas.wait(cx, Patience::Relays { holders, deadline });
         }
         let may_fall_back = self.consistency.allows_hints()
-            && cx.view.layout().is_some_and(|it| it.roles.len() > self.replicas.len() + 1);
+            && cx.view.layout().is_some_and(|layout| layout.roles.len() > self.replicas.len() + 1);
         self.fallbacks = may_fall_back.then(|| Box::new(Fallbacks::new(cx, &self.replicas)));
         // Do not wait for unreachable replicas if a fallback node can take their place.
         if may_fall_back { self.on_view_change(cx) } else { self.advance(cx) }
@@ -380,7 +383,7 @@ impl WriteOp {
 
     /// Whether the reply must wait for the end of a transaction.
     fn is_locked(&self, view: &ShardView) -> bool {
-        let delay = |set| self.locked.delay(view, (self.consistency, set), &self.replicas);
+        let delay = |set| self.locked.delay(view, self.consistency, set, &self.replicas);
         !self.locked.is_empty()
             && (delay(view.replicas(self.partition))
                 || view.joint_replicas(self.partition).is_some_and(delay))
@@ -428,7 +431,12 @@ impl WriteOp {
             self.replicas.wait(cx, Patience::UntilDeadline);
             sometimes!("a write bypassed a silent relay");
             let view = cx.view;
-            let is_bypassed = |node| !view.is_near(node) && !planted(ExtraBug::RelayNeverBypassed);
+            let is_bypassed = |node| {
+                if planted(ExtraBug::RelayNeverBypassed) {
+                    return false;
+                }
+                !view.is_near(node)
+            };
             self.sending(now).send_directly(cx, is_bypassed);
             return Some(self);
         }
@@ -448,20 +456,24 @@ impl WriteOp {
     }
 
     fn advance(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let hinted = self.fallbacks.as_ref().map_or(0, |it| it.acks.answers().count());
+        let hinted =
+            self.fallbacks.as_ref().map_or(0, |fallbacks| fallbacks.acks.answers().count());
         let missing = self.missing(cx.view, Collector::has_answered).saturating_sub(hinted);
-        let has_answer = !self.replicas.iter().all(Call::is_waiting);
-        if missing == 0 || missing == 1 && has_answer && planted(Bug::QuorumOneShort) {
+        let mut has_quorum = missing == 0;
+        if planted(Bug::QuorumOneShort) {
+            has_quorum |= missing == 1 && !self.replicas.iter().all(Call::is_waiting);
+        }
+        if has_quorum {
             if self.is_locked(cx.view) {
                 return Some(self);
             }
             let has = |node| cx.view.is_me(node) || self.replicas.has_answered(node);
             let home = self.quorum(cx.view).count(has);
-            let durable = home + hinted;
-            let is_all_home = planted(Bug::SloppyCountedAsHome);
             sometimes!("a sloppy write was acknowledged with the help of hints", hinted > 0);
-            let (home, hinted) = if is_all_home { (durable, 0) } else { (home, hinted) };
             (self.written.acks_home, self.written.acks_fallback) = (byte(home), byte(hinted));
+            if planted(Bug::SloppyCountedAsHome) {
+                (self.written.acks_home, self.written.acks_fallback) = (byte(home + hinted), 0);
+            }
             key_events::announce(cx, self.depends_on, self.key_events);
             let reply = Reply::of_write(self.written, self.result);
             let late = Late::Unknown(self.request_id);
@@ -495,7 +507,7 @@ impl WriteOp {
         } else {
             counted.clone().filter_map(Call::answer).count()
         };
-        let all = counted.chain(self.fallbacks.iter().flat_map(|it| it.acks.iter()));
+        let all = counted.chain(self.fallbacks.iter().flat_map(|fallbacks| fallbacks.acks.iter()));
         let problems: Vec<String> = all.filter_map(|call| call.problem(cx.view)).collect();
         let detail = format!(
             "the coordinator wrote it, but too few other replicas acknowledged it ({durable} of \
@@ -503,11 +515,10 @@ impl WriteOp {
             needed - 1,
             problems.join(", ")
         );
-        let fault = if planted(Bug::RefusedButApplied) {
-            unavailable(needed, durable, &problems)
-        } else {
-            Fault::OutcomeUnknown { request_id: self.request_id, detail }
-        };
+        let mut fault = Fault::OutcomeUnknown { request_id: self.request_id, detail };
+        if planted(Bug::RefusedButApplied) {
+            fault = unavailable(needed, durable, &problems);
+        }
         cx.abort(self.origin, fault)
     }
 }

@@ -112,7 +112,7 @@ impl Suspended for PreRead {
 pub(crate) fn is_best_effort(request: &Request, is_convergent: bool) -> bool {
     let edit = ConvergentWrite::of(&request.op).map(|write| &write.edit);
     let may_fail = Demand::of_write(request).allows_hints()
-        && !edit.is_some_and(|it| it.steps().iter().any(Edit::is_removal));
+        && !edit.is_some_and(|edit| edit.steps().iter().any(Edit::is_removal));
     !makes_others_wait(request) && (may_fail || !is_convergent)
 }
 
@@ -128,10 +128,12 @@ fn reads_convergent(
     place: &KeyPlacement,
 ) -> Result<bool, Fault> {
     let quorum = Quorum::of_read(cx.view, request, &place.replica_set)?;
+    if planted(ExtraBug::ConvergentWriteReadsNothing) {
+        return Ok(false);
+    }
     Ok(*parts(&request.op).2 == WriteContext::Known
         && quorum.size() > 1
-        && (!is_best_effort(request, true) || quorum.is_reachable(cx.view))
-        && !planted(ExtraBug::ConvergentWriteReadsNothing))
+        && (!is_best_effort(request, true) || quorum.is_reachable(cx.view)))
 }
 
 /// The majority that the best-effort pre-read of a write or a batch asks.
@@ -154,7 +156,10 @@ pub(super) fn needs_pre_read(
     }
     let replica_set = &place.replica_set;
     if let Op::Put { key, expiry, .. } = &request.op {
-        let expires = *expiry != Expiry::Never && !planted(Bug::OverwrittenReturns);
+        let mut expires = *expiry != Expiry::Never;
+        if planted(Bug::OverwrittenReturns) {
+            expires = false;
+        }
         let majority = Quorum::new(cx.view, majority_for(request), replica_set);
         let may_have_rival = may_be_delayed(cx.now.unix_ms, origin, request)
             || request.attempt == Attempt::Again
@@ -169,8 +174,10 @@ pub(super) fn needs_pre_read(
     }
     let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
     let asks_others = is_deletion && Quorum::of_read(cx.view, request, replica_set)?.size() > 1;
-    let is_planted = planted(Bug::DeletedUnheard);
-    Ok(matches!(request.op, Op::Expire { .. }) || asks_others && !is_planted)
+    if planted(Bug::DeletedUnheard) && is_deletion {
+        return Ok(false);
+    }
+    Ok(matches!(request.op, Op::Expire { .. }) || asks_others)
 }
 
 /// Starts the read that precedes a write.
@@ -293,14 +300,14 @@ pub(crate) fn merge_pre_read(
         // Everything is about to be deleted, so store nothing; the disk may be full.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
         return Versions {
-            object: reconcile(&owned.filled(key.token, local.object), &found),
+            object: reconcile(&owned.fill_context(key.token, local.object), &found),
             ..local
         };
     }
     if key.bucket == CHUNK_BUCKET || cx.view.is_convergent(key.bucket) {
         // The context matters even if no entry changes: a third replica may hold what it covers.
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
-        let object = reconcile(&owned.filled(key.token, local.object.clone()), &found);
+        let object = reconcile(&owned.fill_context(key.token, local.object.clone()), &found);
         if object.dots().eq(local.object.dots()) {
             return Versions { object, ..local };
         }
@@ -322,7 +329,7 @@ pub(crate) fn merge_pre_read(
 
 impl PendingWrite {
     fn new(view: &ShardView, request: &Request) -> Self {
-        let is_convergent = request.op.bucket().is_some_and(|it| view.is_convergent(it));
+        let is_convergent = request.op.bucket().is_some_and(|bucket| view.is_convergent(bucket));
         Self {
             request: Box::new(request.clone()),
             owner: PreReadOwner::Write,
@@ -374,7 +381,7 @@ impl PendingWrite {
         matches!(self.request.op, Op::Delete { .. })
             || !self.applied_by.is_empty()
             || self.is_convergent
-                && edit.is_none_or(|it| it.is_removal() || it.needed_kind().is_none())
+                && edit.is_none_or(|edit| edit.is_removal() || edit.needed_kind().is_none())
     }
 
     /// Whether the write needs only dots, not values. The reset of a counter records its shares.

@@ -54,7 +54,7 @@ pub(super) fn set_expiry(
         write.value = Some(renewed.payload.clone());
         (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
         write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-        if names_origin(cx.view, &goal, (renewed.expiry_ms, expiry_ms)) {
+        if names_origin(cx.view, &goal, renewed.expiry_ms, expiry_ms) {
             write.origin = stored.origin_for(renewed);
         }
         let is_deletion = has_expired(expiry_ms, unix_ms);
@@ -71,7 +71,7 @@ pub(super) fn set_expiry(
 /// Whether a change between these expiry times names its origin. A purge of the origin then removes
 /// the renewed value too, so either that value must have expired by then, or the purge must wait
 /// for it.
-fn names_origin(view: &ShardView, goal: &Goal, (old_ms, new_ms): (u64, u64)) -> bool {
+fn names_origin(view: &ShardView, goal: &Goal, old_ms: u64, new_ms: u64) -> bool {
     let (demand, replicas) = (goal.consistency, &goal.place.replica_set);
     let expires_first = lasts_until_ms(new_ms) <= lasts_until_ms(old_ms);
     let is_awaited = || demand.is_by_site() || Quorum::new(view, demand, replicas).is_majority();

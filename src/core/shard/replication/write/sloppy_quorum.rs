@@ -99,8 +99,9 @@ impl Fallbacks {
     /// those known to lack the write.
     fn target(&self, view: &ShardView, replicas: &Collector) -> Option<NodeId> {
         let asked = || self.targets.iter().zip(self.acks.iter());
-        let has_one =
-            |node| asked().any(|(&it, call)| it == node && self.acks.counts_on(call.node));
+        let has_one = |node| {
+            asked().any(|(&replica, call)| replica == node && self.acks.counts_on(call.node))
+        };
         let open = replicas.iter().filter(|call| call.answer().is_none() && !has_one(call.node));
         let open = open.filter(|call| view.may_hint_for(call.node));
         open.min_by_key(|call| call.is_waiting()).map(|call| call.node)

@@ -13,8 +13,8 @@ use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
-    Abridged, Append, Basis, Body, Done, EntryId, Envelope, Head, Job, KeyBasis, LogEntry, Phase,
-    Progress, Stamp, Task, VoterStatus, Window,
+    Abridged, Append, Basis, Body, Done, EntryId, Envelope, FollowerProgress, Head, Job, KeyBasis,
+    LogEntry, Phase, Stamp, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -24,7 +24,7 @@ const WRITTEN: u8 = 2;
 const EVALUATED: u8 = 3;
 /// An `Append` or an `Offer`.
 const APPEND: u8 = 4;
-/// The `Progress` of a voter that lacks no writes.
+/// The `FollowerProgress` of a voter that lacks no writes.
 const VOTE: u8 = 5;
 const DECIDED: u8 = 6;
 const GUARDED: u8 = 7;
@@ -70,7 +70,7 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
         Body::Guarded(number, it) if it.append.lags.is_none() && it.omitted.is_empty() => {
             put_append(&it.append, it.basis.as_deref(), out.put(&GUARDED).put(number));
         }
-        Body::Progress(Progress {
+        Body::Progress(FollowerProgress {
             ballot,
             serial,
             status: VoterStatus::Voter,
@@ -131,7 +131,7 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
             })
         }
         VOTE => {
-            let progress = Progress {
+            let progress = FollowerProgress {
                 ballot: input.take(),
                 serial: input.take(),
                 status: VoterStatus::Voter,

@@ -10,8 +10,8 @@ use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
-    Abridged, Append, Ballot, Basis, Body, Done, EntryId, Head, Job, KeyBasis, LogEntry, Phase,
-    Progress, Task, VoterStatus, Window,
+    Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
+    LogEntry, Phase, Task, VoterStatus, Window,
 };
 use crate::time::Hlc;
 
@@ -63,7 +63,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         read: Some((11, Arc::new(vec![(key.clone(), vec![last])]))),
         lags: None,
     };
-    let progress = Progress {
+    let progress = FollowerProgress {
         ballot,
         serial: 12,
         status: VoterStatus::Voter,
@@ -88,7 +88,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         Body::Append(Append { entry: None, phase: Phase::Decided, ..append.clone() }),
         Body::Offer(append, basis),
         Body::Guarded(number, Box::new(guarded)),
-        Body::Progress(Progress { status: VoterStatus::NotReady, ..progress.clone() }),
+        Body::Progress(FollowerProgress { status: VoterStatus::NotReady, ..progress.clone() }),
         Body::Progress(progress),
         Body::Decided(id),
         done(Reply::Written(reply.written().unwrap().clone())),

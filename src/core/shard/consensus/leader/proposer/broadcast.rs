@@ -166,7 +166,7 @@ impl Broadcaster {
 
     fn poll(&mut self, env: &mut Env<'_, '_>, term: &mut Term, content: Content<'_>) {
         let has_answered = |node| term.member(node).answered >= self.serial;
-        let is_news = term.members.iter().any(|(_, it)| it.skipped == self.serial);
+        let is_news = term.members.iter().any(|(_, member)| member.skipped == self.serial);
         if self.polls.as_mut().is_none_or(|polls| polls.try_send(env, has_answered, is_news)) {
             self.send(env, term, content);
         } else {
@@ -183,7 +183,7 @@ impl Broadcaster {
         self.serial += 1;
         (self.due, self.next_poll) = (None, None);
         self.sent.copy_within(..TIMED_BROADCASTS - 1, 1);
-        self.sent[0] = round.offer().is_none_or(|it| !it.is_held_back(env)).then_some(now);
+        self.sent[0] = round.offer().is_none_or(|offer| !offer.is_held_back(env)).then_some(now);
         // The leader's own replica is not sent the first read, but its deletes must know the round.
         if let Some(read) = round.majority_read().filter(|read| read.serial == self.serial)
             && let Some(open) = env.open_rounds()
@@ -210,12 +210,15 @@ impl Broadcaster {
                 }
                 let member = term.member_mut(node);
                 member.asked = self.serial;
-                if member.payload.is_none_or(|it| it.seems_lost(env, node, member.answered)) {
-                    let work_ms = add_unanswered((node, member), content, &mut append);
+                if member
+                    .payload
+                    .is_none_or(|payload| payload.seems_lost(env, node, member.answered))
+                {
+                    let work_ms = add_unanswered(node, member, content, &mut append);
                     member.payload = Some(SentPayload { serial: self.serial, at: now, work_ms });
                 }
-                let abridged = self.abridged.as_ref().filter(|it| {
-                    it.is_in(&append) && node != env.me && now >= member.needs_values_until
+                let abridged = self.abridged.as_ref().filter(|abridged| {
+                    abridged.is_in(&append) && node != env.me && now >= member.needs_values_until
                 });
                 match (round.offer(), abridged) {
                     (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
@@ -227,8 +230,8 @@ impl Broadcaster {
                         if let Some(id) = round.guard_of_read()
                             && append.read.is_some() =>
                     {
-                        let it = Abridged { append, basis: None, omitted: Vec::new() };
-                        env.send(node, Body::Guarded(id.number, Box::new(it)));
+                        let abridged = Abridged { append, basis: None, omitted: Vec::new() };
+                        env.send(node, Body::Guarded(id.number, Box::new(abridged)));
                     }
                     (None, None) => env.send(node, Body::Append(append)),
                 }
@@ -252,7 +255,8 @@ impl SentPayload {
 /// Adds the entry and the read, unless the replica has answered them. Returns the time that their
 /// size needs, in milliseconds.
 fn add_unanswered(
-    (node, member): (NodeId, &Member),
+    node: NodeId,
+    member: &Member,
     (entry, phase, round): Content<'_>,
     append: &mut Append,
 ) -> u64 {

@@ -20,7 +20,7 @@ use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::unchanged::AbridgedEntry;
 use crate::shard::protocol::consensus::{
-    Ballot, Body, EntryId, Head, LogEntry, Phase, Progress, Survivor, VoterStatus, Window,
+    Ballot, Body, EntryId, FollowerProgress, Head, LogEntry, Phase, Survivor, VoterStatus, Window,
 };
 use crate::time::Mono;
 pub(super) use broadcast::{Activity, Broadcaster};
@@ -90,7 +90,7 @@ impl Proposer {
         if let Stage::Campaign(campaign) = &mut self.stage
             && of == self.term.ballot
         {
-            if let Some(polls) = self.broadcaster.polls.filter(|it| !it.is_repeated()) {
+            if let Some(polls) = self.broadcaster.polls.filter(|polls| !polls.is_repeated()) {
                 env.cx.time_answer(Work::Vote, from, polls.sent);
             }
             let (_, is_trusted) = promise;
@@ -163,7 +163,7 @@ impl Proposer {
         // A fresh search compares partition clocks, and those do not include votes.
         let is_searchable = |layout: &Layout| {
             let mut indexes = layout.extension.indexes.enabled();
-            indexes.any(|(id, _)| entry.items.iter().any(|it| it.key.bucket == id))
+            indexes.any(|(id, _)| entry.items.iter().any(|item| item.key.bucket == id))
         };
         self.can_reply_before_followers_apply = phase == Phase::Proposed
             && entry.head.before.seq > 0
@@ -197,7 +197,9 @@ impl Proposer {
         replica: &mut Replica,
     ) -> Option<EntryId> {
         let Stage::Leading(entry, phase) = &mut self.stage else { return None };
-        if *phase == Phase::Decided || !self.term.has_quorum(env, |it| it.has_accepted(entry)) {
+        if *phase == Phase::Decided
+            || !self.term.has_quorum(env, |member| member.has_accepted(entry))
+        {
             return None;
         }
         // The leader's deciding vote has applied the entry already.
@@ -240,7 +242,7 @@ impl Proposer {
         let (head, kept) = (entry.head, Arc::new(entry.without_values()));
         replica.acceptor.decide(env, (self.term.ballot, Arc::clone(&entry)), kept, false);
         apply(env, replica, entry);
-        let progress = Progress {
+        let progress = FollowerProgress {
             ballot: self.term.ballot,
             serial: self.broadcaster.serial,
             status: VoterStatus::Voter,
@@ -251,7 +253,7 @@ impl Proposer {
             objects: None,
         };
         if planted(ExtraBug::ReplyBeforeLeaderVotes) {
-            return self.term.on_progress((env.me, env.now()), &progress, None);
+            return self.term.on_progress(env.me, env.now(), &progress, None);
         }
         env.send_durably(env.me, Body::Progress(progress));
     }
@@ -261,12 +263,13 @@ impl Proposer {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        (parent, entry): (Head, &Arc<LogEntry>),
+        parent: Head,
+        entry: &Arc<LogEntry>,
         pending: &[PendingReply],
     ) -> bool {
         let has_records =
             Window { newest_ms: parent.window.newest_ms, ..entry.head.window } != parent.window;
-        let is_implied = !has_records && pending.iter().all(|it| it.caller.node == env.me);
+        let is_implied = !has_records && pending.iter().all(|reply| reply.caller.node == env.me);
         sometimes!("a lone replica wrote a log entry without a vote", is_implied);
         let (ballot, decided) = (self.term.ballot, Arc::new(entry.without_values()));
         let kept = Arc::clone(if is_implied { &decided } else { entry });

@@ -47,7 +47,8 @@ impl Polls {
         if is_busy(&env.me) {
             return false;
         }
-        let others = env.quorums.members().filter(|&it| it != env.me && env.cx.view.reaches(it));
+        let others =
+            env.quorums.members().filter(|&node| node != env.me && env.cx.view.reaches(node));
         let (mut is_heard, mut silent) = (false, SmallVec::<[_; 4]>::new());
         for node in others {
             if has_answered(node) {

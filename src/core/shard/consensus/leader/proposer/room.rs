@@ -88,8 +88,9 @@ impl Term {
         let is_excused = |node| {
             let site = layout.site_of(node);
             let [old, new] = [env.quorums.current, target].map(|set| layout.in_site(set, site));
-            let is_done =
-                |&it: &NodeId| has_applied(it) || old.contains(&it) && self.is_full(env, it);
+            let is_done = |&node: &NodeId| {
+                has_applied(node) || old.contains(&node) && self.is_full(env, node)
+            };
             new.len() >= old.len() && new.iter().all(is_done)
         };
         env.quorums.covers_target_sites(env.cx.view, |node| has_applied(node) || is_excused(node))

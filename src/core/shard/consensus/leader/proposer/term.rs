@@ -13,7 +13,9 @@ use crate::ordering::OrderBy;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::protocol::consensus::{Ballot, EntryId, Head, LogEntry, Progress, VoterStatus};
+use crate::shard::protocol::consensus::{
+    Ballot, EntryId, FollowerProgress, Head, LogEntry, VoterStatus,
+};
 use crate::time::Mono;
 
 #[derive(Debug, Default)]
@@ -82,8 +84,9 @@ impl Term {
 
     pub(crate) fn on_progress(
         &mut self,
-        (from, at): (NodeId, Mono),
-        progress: &Progress,
+        from: NodeId,
+        at: Mono,
+        progress: &FollowerProgress,
         headroom: Option<usize>,
     ) {
         let member = self.member_mut(from);
@@ -102,11 +105,14 @@ impl Term {
 
     #[inline]
     pub(crate) fn member(&self, node: NodeId) -> Member {
-        self.members.iter().find(|it| it.0 == node).map_or_else(Member::default, |it| it.1)
+        self.members
+            .iter()
+            .find(|(id, _)| *id == node)
+            .map_or_else(Member::default, |(_, member)| *member)
     }
 
     pub(super) fn member_mut(&mut self, node: NodeId) -> &mut Member {
-        let place = self.members.iter().position(|it| it.0 == node).unwrap_or_else(|| {
+        let place = self.members.iter().position(|(id, _)| *id == node).unwrap_or_else(|| {
             self.members.push((node, Member::default()));
             self.members.len() - 1
         });
@@ -126,9 +132,11 @@ impl Term {
     pub(super) fn has_lost_contact(&self, env: &Env<'_, '_>) -> bool {
         let silence_ms = PRIMARY_SILENCE_MS + 2 * env.round_trip_ms();
         let is_recent =
-            |it: Member| env.now().ms_since(it.heard.unwrap_or(self.since)) < silence_ms;
-        !self.has_quorum(env, is_recent)
-            || !is_recent(self.member(env.me)) && !planted(ExtraBug::LogLeaderNeverYields)
+            |member: Member| env.now().ms_since(member.heard.unwrap_or(self.since)) < silence_ms;
+        if planted(ExtraBug::LogLeaderNeverYields) {
+            return !self.has_quorum(env, is_recent);
+        }
+        !self.has_quorum(env, is_recent) || !is_recent(self.member(env.me))
     }
 
     /// Whether a replica has lost its vote, and only a new ballot can readmit it.
@@ -143,12 +151,15 @@ impl Term {
     pub(crate) fn is_ready_for_joint_ballot(&self, env: &Env<'_, '_>) -> bool {
         let is_ready = |node| self.member(node).status != VoterStatus::NotReady;
         let can_vote = |node| {
+            if planted(ExtraBug::JointBallotBeforeCopy) {
+                return true;
+            }
             let member = self.member(node);
             member.status == VoterStatus::Voter && member.applied >= self.handover_seq
         };
         self.ballot.epoch == env.quorums.lowest_epoch()
             && env.quorums.covers_target_sites(env.cx.view, is_ready)
-            && (env.quorums.new_owners().all(can_vote) || planted(ExtraBug::JointBallotBeforeCopy))
+            && env.quorums.new_owners().all(can_vote)
     }
 
     /// Sets how far a new replica set must apply a log whose recovered end is `last`.
@@ -175,7 +186,7 @@ impl Term {
 
     /// Whether some replica was last short of room. Only an answer shows that it has room again.
     pub(crate) fn is_short_of_room(&self) -> bool {
-        self.members.iter().any(|(_, it)| it.is_full || it.headroom.is_some())
+        self.members.iter().any(|(_, member)| member.is_full || member.headroom.is_some())
     }
 
     /// Limits the next broadcast to the majority that answered broadcast `serial` first, if any.
@@ -191,7 +202,7 @@ impl Term {
         fastest.order_by_key(|&node| self.member(node).heard);
         let Some(asked) = fastest.get(..env.quorums.majority() - 1) else { return };
         for node in others.filter(|node| !asked.contains(node)) {
-            if let Some((_, member)) = self.members.iter_mut().find(|it| it.0 == node) {
+            if let Some((_, member)) = self.members.iter_mut().find(|(id, _)| *id == node) {
                 sometimes!("the leader of a log read from a bare majority");
                 member.skipped = serial + 1;
             }

@@ -97,7 +97,8 @@ impl Requests {
         let (now, reservations) = (env.now(), &mut self.intents.reservations);
         if now >= self.contended.next_sweep {
             self.contended.next_sweep = now.plus_ms(POLL_MS / 2);
-            reservations.expire(|it| it.until <= now || !env.cx.view.reaches(it.coordinator));
+            reservations
+                .expire(|claim| claim.until <= now || !env.cx.view.reaches(claim.coordinator));
             self.contended.places.retain(|_, age| reservations.has(*age));
         } else if !reservations.has_news {
             return;
@@ -125,7 +126,8 @@ impl Requests {
             let Some(holder) = holder_of(step) else { return false };
             return tokens(task).any(|token| intents.must_yield(token, step.id.age, holder));
         }
-        if matches!(task.command(), Some(Command::Transaction(it)) if it.needs_listing)
+        if let Some(Command::Transaction(transaction)) = task.command()
+            && transaction.needs_listing
             && intents.has_open()
         {
             return true;
@@ -137,7 +139,7 @@ impl Requests {
         };
         // The collector skips locked keys, and a snapshot may name one only to find the partition.
         let passes = matches!(task, Task::Sweep(_))
-            || matches!(task.command(), Some(Command::Snapshot(it)) if it.ignores_value());
+            || matches!(task.command(), Some(Command::Snapshot(asked)) if asked.ignores_value());
         !passes && tokens(task).any(is_taken)
     }
 
@@ -152,8 +154,8 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
     let (now, caller) = (env.now(), waiter.caller);
     let is_due = now.ms_since(caller.arrived) >= wait_ms(waiter);
     let (task, is_late) = (&waiter.job.task, caller.deadline.is_within(now, POLL_MS));
-    let may_span = matches!(task.command(), Some(Command::Transaction(it))
-        if may_wait_across_partitions(it));
+    let may_span = matches!(task.command(), Some(Command::Transaction(transaction))
+        if may_wait_across_partitions(transaction));
     if task.step().is_some() {
         (is_due || is_late).then(|| {
             let intent = tokens(task).filter_map(|token| intents.lock_holder(token)).min();

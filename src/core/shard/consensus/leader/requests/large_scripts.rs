@@ -46,9 +46,11 @@ impl LargeScripts {
             return;
         }
         let (now, caller) = (env.now(), &mut waiter.caller);
-        self.prolonged.retain(|(it, _)| !it.deadline.has_passed(now));
-        let is_new =
-            self.prolonged.iter().all(|(it, _)| (it.node, it.call) != (caller.node, caller.call));
+        self.prolonged.retain(|(other, _)| !other.deadline.has_passed(now));
+        let is_new = self
+            .prolonged
+            .iter()
+            .all(|(other, _)| (other.node, other.call) != (caller.node, caller.call));
         // The result of a coordinator's earlier attempt would be forgotten meanwhile.
         if is_new && !(waiter.job.is_retry && waiter.job.has_node_id()) {
             caller.deadline = caller.deadline.for_large_script();

@@ -161,9 +161,11 @@ impl Requests {
         if self.held.is_empty() || has_round {
             return;
         }
-        self.held.order_by_key(|waiter| waiter.blocked_client().map(|(node, it)| (it.since, node)));
+        self.held.order_by_key(|waiter| {
+            waiter.blocked_client().map(|(node, client)| (client.since, node))
+        });
         let released =
-            self.held.extract_if(.., |it| it.takes_turn(&mut self.blocked, now)).collect();
+            self.held.extract_if(.., |waiter| waiter.takes_turn(&mut self.blocked, now)).collect();
         self.requeue(released);
     }
 
@@ -275,7 +277,7 @@ impl Waiter {
         deadline.has_passed(now)
             || self
                 .blocked_client()
-                .is_none_or(|(node, it)| blocked.takes_turn(node, it, deadline.at()))
+                .is_none_or(|(node, client)| blocked.takes_turn(node, client, deadline.at()))
     }
 
     /// Keeps a blocked client's place in line until `end`, or gives the place up.

@@ -59,14 +59,15 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
-        (head, round): (Head, Option<commands::RoundIds>),
+        head: Head,
+        round: Option<commands::RoundIds>,
         (mut snapshot, is_offer): (Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
         let time = (env.cx.now.unix_ms, snapshot.hlc);
         let objects = std::mem::take(&mut snapshot.objects);
-        let basis =
-            is_offer.then(|| objects.iter().map(|(key, it)| KeyBasis::new(key, it)).collect());
+        let basis = is_offer
+            .then(|| objects.iter().map(|(key, object)| KeyBasis::new(key, object)).collect());
         let mut workspace = Workspace::new(env.partition, time, head.last, objects);
         (workspace.room, workspace.deletions) = (room, deletions);
         workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
@@ -153,7 +154,7 @@ impl<'a> Evaluation<'a> {
             ids.begin_command(job.task.keys());
         }
         let listing = self.snapshot.listing.take();
-        if let Some(reply) = self.known_reply(env, (caller.node, job), corrupt, blocked) {
+        if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked) {
             return Ok(Some(reply));
         }
         let (command, registration) = match &mut job.task {
@@ -165,10 +166,10 @@ impl<'a> Evaluation<'a> {
             Task::Outcome { key, id } => {
                 return Ok(Some(Reply::Outcome(self.results.outcome((*id, key.token)))));
             }
-            Task::Sweep(sweep) => return Ok(self.sweep(env, (sweep, pages), (corrupt, intents))),
+            Task::Sweep(sweep) => return Ok(self.sweep(env, sweep, pages, corrupt, intents)),
             Task::Step(step) => {
                 let from = (caller.node, job.is_retry);
-                return self.run_step(env, (step, pages), from, (corrupt, intents, blocked));
+                return self.run_step(env, step, pages, from, (corrupt, intents, blocked));
             }
             Task::Barrier => return Ok(Some(Reply::Internal(InternalReply::Ack))),
         };
@@ -178,9 +179,9 @@ impl<'a> Evaluation<'a> {
             return Err(Fault::Damaged { damaged: 1 });
         }
         let mut reply = if let Command::Transaction(transaction) = command {
-            transaction.listing = listing.filter(|it| it.bucket == transaction.bucket);
+            transaction.listing = listing.filter(|listing| listing.bucket == transaction.bucket);
             transaction.wait = registration.map(|_| Wait::default());
-            match self.run_transaction(env, transaction, (environment, pages), intents) {
+            match self.run_transaction(env, transaction, environment, pages, intents) {
                 Some(reply) if !defers_result(&reply, job.id) => reply,
                 unfinished => return Ok(unfinished),
             }
@@ -210,7 +211,9 @@ impl<'a> Evaluation<'a> {
         } else if !blocked.is_empty() && reply.has_written() {
             self.wake_for_writes(env, command.keys(), blocked);
         }
-        if !is_blind && !matches!(&*command, Command::Snapshot(it) if it.ignores_value()) {
+        if !is_blind
+            && !matches!(&*command, Command::Snapshot(snapshot) if snapshot.ignores_value())
+        {
             let unwritten = command.keys().filter(|key| !self.workspace.is_written(key));
             unwritten.for_each(|key| self.seen.insert(key.clone(), ()));
         }
@@ -226,7 +229,8 @@ impl<'a> Evaluation<'a> {
     fn run_step(
         &mut self,
         env: &mut Env<'_, '_>,
-        (step, pages): (&mut Step, &mut ColdPages),
+        step: &mut Step,
+        pages: &mut ColdPages,
         (coordinator, is_repeated): (NodeId, bool),
         (corrupt, intents, blocked): (&BTreeSet<Key>, &mut Intents, &mut BlockedClients),
     ) -> Result<Option<Reply>, Fault> {
@@ -269,14 +273,17 @@ impl<'a> Evaluation<'a> {
     fn known_reply(
         &self,
         env: &Env<'_, '_>,
-        (node, job): (NodeId, &Job),
+        node: NodeId,
+        job: &Job,
         corrupt: &BTreeSet<Key>,
         blocked: &mut BlockedClients,
     ) -> Option<Reply> {
-        if let Some(reply) = self.results.replay(job)
-            && !planted(Bug::LogResultForgotten)
-        {
-            wake_if_blocked(blocked, (node, &job.task), &reply);
+        let mut recorded = self.results.replay(job);
+        if planted(Bug::LogResultForgotten) {
+            recorded = None;
+        }
+        if let Some(reply) = recorded {
+            wake_if_blocked(blocked, node, &job.task, &reply);
             return Some(reply);
         }
         if self.deletes_nothing(env, job, corrupt) {
@@ -289,16 +296,21 @@ impl<'a> Evaluation<'a> {
     /// Whether a request is a delete that is only a read (`absent.rs`).
     fn deletes_nothing(&self, env: &Env<'_, '_>, job: &Job, corrupt: &BTreeSet<Key>) -> bool {
         let is_absent = |key| {
-            absent::has_nothing_to_delete(self.workspace.object(key))
-                && !corrupt.contains(key)
-                && (!self.snapshot.unsettled.contains(key)
-                    || planted(ExtraBug::AbsentDeleteNeverWritten))
+            let is_empty =
+                absent::has_nothing_to_delete(self.workspace.object(key)) && !corrupt.contains(key);
+            if planted(ExtraBug::AbsentDeleteNeverWritten) {
+                return is_empty;
+            }
+            is_empty && !self.snapshot.unsettled.contains(key)
         };
         absent::may_be_read(job)
             && job.task.keys().all(is_absent)
             && !self.workspace.room.is_short
             && env.cx.view.supports(Capability::AbsentDeletes)
-            && job.task.command().is_some_and(|it| env.cx.view.check_command_placement(it).is_ok())
+            && job
+                .task
+                .command()
+                .is_some_and(|command| env.cx.view.check_command_placement(command).is_ok())
     }
 
     /// Runs a command other than a transaction. Returns `None` if the command needs no pages.
@@ -333,11 +345,16 @@ impl<'a> Evaluation<'a> {
         &mut self,
         env: &mut Env<'_, '_>,
         transaction: &mut Transaction,
-        (environment, pages): (&mut Option<Environment>, &mut ColdPages),
+        environment: &mut Option<Environment>,
+        pages: &mut ColdPages,
         intents: &Intents,
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
-        if transaction.is_block && view.has_sites() && !planted(ExtraBug::BlindSetBackdated) {
+        let mut may_set_blindly = transaction.is_block && view.has_sites();
+        if planted(ExtraBug::BlindSetBackdated) {
+            may_set_blindly = false;
+        }
+        if may_set_blindly {
             self.workspace.blind = blindly_set_keys(transaction);
         }
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
@@ -353,7 +370,7 @@ impl<'a> Evaluation<'a> {
             let may_read = key.token.partition(quorums.partitions) == partition
                 && self.late_bytes <= Some(LOG_SLOT_BYTES)
                 && (intents.is_idle() || !intents.is_taken(key.token));
-            if may_read && planted(ExtraBug::ScriptKeyNotRead) {
+            if planted(ExtraBug::ScriptKeyNotRead) && may_read {
                 return Some(Object::default());
             }
             if !may_read
@@ -407,8 +424,10 @@ impl<'a> Evaluation<'a> {
     fn sweep(
         &mut self,
         env: &mut Env<'_, '_>,
-        (sweep, pages): (&mut Sweep, &mut ColdPages),
-        (corrupt, intents): (&BTreeSet<Key>, &Intents),
+        sweep: &mut Sweep,
+        pages: &mut ColdPages,
+        corrupt: &BTreeSet<Key>,
+        intents: &Intents,
     ) -> Option<Reply> {
         // An intent may yet give the pages of its keys a new head.
         let is_skipped = |key: &Key| corrupt.contains(key) || intents.is_locked(key.token, None);
@@ -442,7 +461,8 @@ impl<'a> Evaluation<'a> {
             read.is_written = workspace.is_written(&read.key);
         }
         if !self.page_records.is_empty() {
-            let records = self.page_records.into_iter().map(|(id, it)| (env.page_key(id), it));
+            let records =
+                self.page_records.into_iter().map(|(id, record)| (env.page_key(id), record));
             workspace.write_pages(records, &env.unread_page());
         }
         let changes_ledger = intents.has_changed();
@@ -485,7 +505,7 @@ impl<'a> Evaluation<'a> {
 }
 
 /// Wakes a client whose result is replayed, because its keys may have been written since.
-fn wake_if_blocked(blocked: &mut BlockedClients, (node, task): (NodeId, &Task), reply: &Reply) {
+fn wake_if_blocked(blocked: &mut BlockedClients, node: NodeId, task: &Task, reply: &Reply) {
     if let Task::RunOrRegister(_, registration) = task
         && is_blocked(reply)
     {
@@ -505,7 +525,7 @@ fn refuses_only_this_attempt(fault: &Fault) -> bool {
 
 /// Whether a blocking command has found nothing.
 fn is_blocked(reply: &Reply) -> bool {
-    matches!(Evaluated::in_reply(reply).map(|it| &it.value), Some(Value::Blocked(..)))
+    matches!(Evaluated::in_reply(reply).map(|result| &result.value), Some(Value::Blocked(..)))
 }
 
 fn drop_events(reply: &mut Reply) {

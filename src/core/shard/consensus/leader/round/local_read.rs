@@ -71,7 +71,7 @@ impl LocalRead {
                     Fetch::Found(object) => object,
                     Fetch::Corrupt if env.quorums.is_single() => {
                         round.corrupt.insert(key.clone());
-                        env.owned().filled(key.token, Object::default())
+                        env.owned().fill_context(key.token, Object::default())
                     }
                     Fetch::Corrupt => return Err(ReadStop::Corrupt),
                     Fetch::Waiting if waiting == COLD_READS_MAX => return Err(ReadStop::Waiting),

@@ -78,9 +78,9 @@ impl Snapshot {
                 Lookup::Found(own) => own.entries,
                 Lookup::Absent | Lookup::Cold | Lookup::Unknown => Vec::new(),
             };
-            for entry in object.entries.iter().filter(|it| !it.dot.actor.is_log()) {
+            for entry in object.entries.iter().filter(|entry| !entry.dot.actor.is_log()) {
                 if let Some(name) =
-                    own.iter().find(|it| it.dot == entry.dot).unwrap_or(entry).name()
+                    own.iter().find(|held| held.dot == entry.dot).unwrap_or(entry).name()
                 {
                     object.ctx.add_retry_marker(name);
                 }
@@ -198,7 +198,10 @@ impl MajorityRead {
             quorums.covers_sites(view, ballot, (waiter.caller.node, waiter.job.copies), holds)
         };
         let is_covered = |waiter: &Waiter| covers(waiter, &|node| self.has_answered(node));
-        if waiters.iter().all(is_covered) || planted(ExtraBug::LogReadSkipsSite) {
+        if planted(ExtraBug::LogReadSkipsSite) {
+            return true;
+        }
+        if waiters.iter().all(is_covered) {
             return true;
         }
         let holds_up = has_queue || waiters.iter().any(is_covered);
@@ -225,7 +228,10 @@ impl MajorityRead {
             return true;
         }
         let changed = self.merge_answers(env, proposer.term.ballot, snapshot);
-        if changed.is_empty() || planted(ExtraBug::LogReadsOnce) {
+        if planted(ExtraBug::LogReadsOnce) {
+            return true;
+        }
+        if changed.is_empty() {
             return true;
         }
         sometimes!("the leader of a log read a key a second time");
@@ -269,8 +275,11 @@ impl MajorityRead {
             let survives_move = env.quorums.target.is_none()
                 || !merged.entries.is_empty() && merged.dots().all(|dot| dot.actor.is_log())
                 || env.quorums.is_target_majority(agrees);
-            let is_settled = env.quorums.is_quorum(ballot, agrees) && survives_move;
-            if !is_settled && !planted(Bug::LogReadNotWrittenBack) {
+            let mut is_settled = env.quorums.is_quorum(ballot, agrees) && survives_move;
+            if planted(Bug::LogReadNotWrittenBack) {
+                is_settled = true;
+            }
+            if !is_settled {
                 snapshot.unsettled.insert(key.clone());
             }
             let is_new = |dot: Dot| !own.ctx.covers(dot);
@@ -292,7 +301,8 @@ impl MajorityRead {
             let object = snapshot.objects.get_mut(key).expect("the keys are those of the snapshot");
             let later = self.merged(index, object);
             let winner = object.winner().map(Entry::rank);
-            let is_older = |it: &&Entry| !object.ctx.covers(it.dot) && Some(it.rank()) < winner;
+            let is_older =
+                |entry: &&Entry| !object.ctx.covers(entry.dot) && Some(entry.rank()) < winner;
             let older: Vec<Entry> = later.entries.iter().filter(is_older).cloned().collect();
             for entry in older {
                 object.ctx.raise_to(entry.dot);

@@ -82,7 +82,7 @@ impl RoundState {
             && parent == head
             && paused.has_read_for(&round, read.serial)
             && (paused.guard.is_some()
-                || !round.waiters.iter().any(|it| guard::is_needed(env, &it.job.task)))
+                || !round.waiters.iter().any(|waiter| guard::is_needed(env, &waiter.job.task)))
             && !local_read.needs_listing()
         {
             sometimes!("requests that had waited for pages kept their majority read");
@@ -137,10 +137,10 @@ impl RoundState {
 
     /// The requests of a round that is still reading.
     fn readers(&mut self) -> Option<&mut Vec<Waiter>> {
-        let (Self::ReadingLocally(it, _) | Self::ReadingMajority(it, _)) = self else {
+        let (Self::ReadingLocally(round, _) | Self::ReadingMajority(round, _)) = self else {
             return None;
         };
-        Some(&mut it.waiters)
+        Some(&mut round.waiters)
     }
 }
 
@@ -156,7 +156,7 @@ impl Round {
         };
         let wanted = (!waiters.iter().all(needs_values)).then(|| {
             let mut keys = BTreeSet::new();
-            for waiter in waiters.iter().filter(|it| needs_values(it)) {
+            for waiter in waiters.iter().filter(|waiter| needs_values(waiter)) {
                 keys.extend(waiter.job.task.keys().cloned());
             }
             keys
@@ -221,7 +221,7 @@ impl Round {
                     let reply = PendingReply::new(&waiter, reply, evaluation.take_key_events());
                     let step = waiter.job.task.step();
                     let needs_recheck =
-                        step.is_some_and(|it| requests.intents.needs_recheck(env, it));
+                        step.is_some_and(|step| requests.intents.needs_recheck(env, step));
                     let job = (needs_recheck || matches!(check, Check::Offer))
                         .then(|| Box::new(waiter.job));
                     pending.push(PendingReply { job, needs_recheck, ..reply });
@@ -237,7 +237,7 @@ impl Round {
 
     /// Whether to keep a copy of the snapshot, in case some requests have to wait for pages.
     pub(super) fn is_worth_pausing(&self, env: &Env<'_, '_>) -> bool {
-        (env.round_trip_ms() > 0 || self.waiters.iter().any(|it| it.pages.bytes > 0))
+        (env.round_trip_ms() > 0 || self.waiters.iter().any(|waiter| waiter.pages.bytes > 0))
             && self.snapshot.listing.is_none()
     }
 

@@ -25,7 +25,7 @@ pub(super) fn run(
         SnapshotAction::Open { is_one_key } => {
             let extent = if *is_one_key {
                 let head = workspace.value(key).and_then(Head::of);
-                Extent::Key(key.clone(), head.map(|it| it.generation))
+                Extent::Key(key.clone(), head.map(|head| head.generation))
             } else if env.quorums.has_primary {
                 Extent::All
             } else {
@@ -35,15 +35,15 @@ pub(super) fn run(
         }
         SnapshotAction::Join { cut } => Ok(open(env, Extent::Cut(Member::of(*cut)))),
         SnapshotAction::Changes { id, skipped } => {
-            let former = env.snapshots.former((partition, *id), key, now)?;
+            let former = env.snapshots.former(partition, *id, key, now)?;
             Ok(Reply::Page(changes(workspace, former, key.bucket, *skipped)))
         }
         SnapshotAction::Part { id, download } => {
-            let kept = env.snapshots.former((partition, *id), key, now)?.objects.get(key);
+            let kept = env.snapshots.former(partition, *id, key, now)?.objects.get(key);
             let has_changed = kept.is_some();
             let read = commands::show(workspace, kept.unwrap_or_else(|| workspace.original(key)));
-            let source = &mut |page| former_page(env, pages, (*id, key), page);
-            match commands::part_of(read, (source, workspace.page_bytes), download) {
+            let source = &mut |page| former_page(env, pages, *id, key, page);
+            match commands::part_of(read, source, workspace.page_bytes, download) {
                 // A page that anti-entropy has replaced first was not kept.
                 Err(Stop::Aborted(Fault::Damaged { .. })) if has_changed => {
                     Err(snapshots::lost().into())
@@ -52,12 +52,13 @@ pub(super) fn run(
             }
         }
         SnapshotAction::Page { id, page } => {
-            env.snapshots.former((partition, *id), key, now)?;
-            let found = match former_page(env, pages, (*id, key), *page) {
+            env.snapshots.former(partition, *id, key, now)?;
+            let found = match former_page(env, pages, *id, key, *page) {
                 Err(Miss::Damaged) => None,
                 found => found?,
             };
-            let entry = found.map(|it| Entry::register(Dot::default(), Hlc(0), it.bytes().clone()));
+            let entry =
+                found.map(|page| Entry::register(Dot::default(), Hlc(0), page.bytes().clone()));
             Ok(commands::charge_part(workspace, Read::of(entry.into_iter().collect(), None)))
         }
         SnapshotAction::Close { id } => {
@@ -71,13 +72,14 @@ pub(super) fn run(
 fn former_page(
     env: &mut Env<'_, '_>,
     pages: &mut ColdPages,
-    (id, key): (u64, &Key),
+    id: u64,
+    key: &Key,
     page: PageId,
 ) -> Result<Option<StoredPage>, Miss> {
     let (partition, now) = (env.partition, env.now());
     let records = &mut |page: PageId| {
-        let former = env.snapshots.former((partition, id), key, now).ok();
-        let kept = former.and_then(|it| it.pages.get(&page)).cloned();
+        let former = env.snapshots.former(partition, id, key, now).ok();
+        let kept = former.and_then(|former| former.pages.get(&page)).cloned();
         kept.map_or_else(|| pages.read(env, page), |page| Ok(Some(page)))
     };
     read_page(records, page)
@@ -91,7 +93,7 @@ fn open(env: &mut Env<'_, '_>, extent: Extent) -> Reply {
 
 /// The next changed keys of a bucket. The cursor counts changes, and is 0 after the newest.
 fn changes(workspace: &Workspace, former: &Former, bucket: BucketId, skipped: u64) -> Page {
-    let rest = usize::try_from(skipped).ok().and_then(|it| former.order.get(it..));
+    let rest = usize::try_from(skipped).ok().and_then(|start| former.order.get(start..));
     let (mut items, mut bytes) = (Vec::new(), 0);
     for (key, position) in rest.unwrap_or_default().iter().zip(skipped..) {
         if items.len() == PAGE_KEYS_MAX || bytes > PAGE_BYTES_MAX {

@@ -42,7 +42,8 @@ pub(super) enum Verdict {
 impl Counting {
     /// Takes the answers of a quorum.
     pub(super) fn judge(&mut self, pages: &[&Page]) -> Verdict {
-        let Some(reports) = pages.iter().map(|it| report_in(it)).collect::<Option<Vec<_>>>() else {
+        let Some(reports) = pages.iter().map(|page| report_in(page)).collect::<Option<Vec<_>>>()
+        else {
             return Verdict::ReadMembers;
         };
         if let [Ok(first), others @ ..] = &reports[..]
@@ -70,7 +71,7 @@ pub(super) fn serve(
     loader: &mut ChunkReader,
 ) -> Result<Loaded, Miss> {
     let mut count = cx.partitions.chunked.counts.take(owner).unwrap_or_else(|| {
-        let (stored, _) = stored_numbers(cx.table, owner, (0, CONVERGENT_CHUNKS.into()));
+        let (stored, _) = stored_numbers(cx.table, owner, 0, CONVERGENT_CHUNKS.into());
         Box::new(MemberCount::new(owner, stored))
     });
     let numbers = count.wanted(PAGE_KEYS_MAX);
@@ -78,7 +79,7 @@ pub(super) fn serve(
     let answer = loader.load(cx, load).map(|Loaded { head, chunks, next }| {
         let owned = cx.partitions.owned(*partition).expect("it has just been read");
         let read = numbers.partition_point(|&number| next.is_none_or(|next| number < next));
-        count.update(&owned.filled(owner.token, head.clone()), &numbers[..read], chunks);
+        count.update(&owned.fill_context(owner.token, head.clone()), &numbers[..read], chunks);
         let report =
             postcard::to_stdvec::<Report>(&count.result()).expect("it is encoded into memory");
         // An entry needs a dot that exists.

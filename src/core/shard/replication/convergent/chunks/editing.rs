@@ -39,11 +39,11 @@ impl Draft {
             self.object.entries.retain(|entry| !is_tally(entry));
         }
         let (has_added, in_head) = (!added.is_empty(), std::mem::take(&mut plan.added));
-        plan.apply(&mut self.object.entries, (in_head, plan.expiry_ms), &mut self.leader);
+        plan.apply(&mut self.object.entries, in_head, plan.expiry_ms, &mut self.leader);
         for &number in &numbers {
             let added = added.remove(&number).unwrap_or_default();
             self.change_chunk(number, |entries, leader| {
-                plan.apply(entries, (added, 0), leader);
+                plan.apply(entries, added, 0, leader);
                 // An edit that removes nothing still needs a dot, as it does in a head.
                 edit.is_removal()
             });
@@ -67,7 +67,10 @@ impl Draft {
     pub(crate) fn is_emptied(&self) -> bool {
         self.is_rest_empty && self.object.values().all(is_span) && {
             let spans = Spans::of(&self.object);
-            self.chunks.values().flat_map(|it| it.0.values()).all(|it| !spans.is_live(it.dot))
+            self.chunks
+                .values()
+                .flat_map(|(chunk, _)| chunk.values())
+                .all(|entry| !spans.is_live(entry.dot))
         }
     }
 
@@ -99,7 +102,7 @@ impl Draft {
         let (continues, mut added) = (!plan.continued.is_empty(), Added::new());
         plan.added.retain(|(tag, (name, payload))| {
             let [to_head, to_chunk] =
-                match [&in_head, &in_chunks].map(|it| it.contains_key(&name[..])) {
+                match [&in_head, &in_chunks].map(|members| members.contains_key(&name[..])) {
                     _ if continues => [former.is_none(), former.is_some()],
                     [false, false] => [!is_full, is_full],
                     // An increment replaces nothing, and must not be in two records.
@@ -108,7 +111,7 @@ impl Draft {
                 };
             if to_chunk {
                 let payload =
-                    former.map_or_else(|| payload.clone(), |it| with_history(payload, it));
+                    former.map_or_else(|| payload.clone(), |former| with_history(payload, former));
                 added.entry(chunk_of(name)).or_default().push((*tag, (name.clone(), payload)));
             }
             to_head

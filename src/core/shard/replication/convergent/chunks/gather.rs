@@ -7,7 +7,7 @@
 //! match nothing.
 
 use super::counting::{Counting, Verdict};
-use super::progress::{Page, Progress};
+use super::progress::{GatherProgress, Page};
 use super::reading::Reading;
 use super::writing::Writing;
 use crate::api::convergent::chunks::{chunk_key, number_at};
@@ -46,7 +46,7 @@ pub(crate) struct GatherOp {
     session: PartitionClock,
     deadline: Deadline,
     purpose: Purpose,
-    progress: Progress,
+    progress: GatherProgress,
     round: Round,
 }
 
@@ -95,8 +95,9 @@ impl GatherOp {
     /// Reads with the key, level, timeout and session of `get`.
     pub(super) fn begin(
         cx: &mut Context<'_>,
-        (routing, get): (Routing, &Request),
-        progress: Progress,
+        routing: Routing,
+        get: &Request,
+        progress: GatherProgress,
         purpose: Purpose,
     ) {
         let deadline = Deadline::after(cx.now.mono, get.left_ms);
@@ -104,7 +105,7 @@ impl GatherOp {
             routing,
             key: get.op.key().expect("the request has a key").clone(),
             demand: Demand::of_read(get),
-            session: get.session.as_ref().map(|it| it.seen.clone()).unwrap_or_default(),
+            session: get.session.as_ref().map(|session| session.seen.clone()).unwrap_or_default(),
             deadline,
             purpose,
             progress,
@@ -130,7 +131,7 @@ impl GatherOp {
         if let Message::PageReply { mut items, known, next, refusal, .. } = message {
             let head = items.pop().map(|(_, head)| head).unwrap_or_default();
             let chunks =
-                items.into_iter().map(|(key, it)| (number_at(key.token), it)).collect_map();
+                items.into_iter().map(|(key, chunk)| (number_at(key.token), chunk)).collect_map();
             let page = Page { head, chunks, known, next: next.map(number_at) };
             self.round.replicas.record(by, CallState::of(refusal, Some(page)));
         } else if let Message::ReplicateAck { refusal, .. } = message {
@@ -227,18 +228,20 @@ impl GatherOp {
         let (partition, quorum) = (self.routing.place.partition, self.quorum(cx.view));
         let (is_joint, round) = (cx.view.joint_replicas(partition).is_some(), &self.round);
         let is_shown = matches!(self.purpose, Purpose::Read(_)) && quorum.is_majority();
-        if !is_shown
-            || !is_joint && round.pages().all(|it| it.has_all_of(&page))
-            || planted(ExtraBug::MemberShownBeforeRepair)
-        {
+        if planted(ExtraBug::MemberShownBeforeRepair) {
+            return self.take(cx, page);
+        }
+        if !is_shown || !is_joint && round.pages().all(|answer| answer.has_all_of(&page)) {
             return self.take(cx, page);
         }
         sometimes!("a read of chunks waited for its read repair");
-        let differs = |it: &(&u16, &Object)| is_joint || round.pages().any(|own| !own.has(*it));
+        let differs =
+            |chunk: &(&u16, &Object)| is_joint || round.pages().any(|own| !own.has(*chunk));
         let chunks = page.chunks.iter().filter(differs);
         let chunks = chunks.map(|(&number, chunk)| (chunk_key(&self.key, number), chunk));
         let items = [(self.key.clone(), &page.head)].into_iter().chain(chunks);
-        let items: Vec<_> = items.map(|(key, it)| ReplicaItem::of_state(key, it.clone())).collect();
+        let items: Vec<_> =
+            items.map(|(key, chunk)| ReplicaItem::of_state(key, chunk.clone())).collect();
         let page_of = |node| round.replicas[round.replicas.index_of(node)?].answer()?.as_ref();
         let holders = cx.view.holders(partition).into_iter().filter(|&node| quorum.includes(node));
         let mut acks = Collector::of_all(holders, cx.now.mono, self.deadline);
@@ -303,8 +306,8 @@ impl GatherOp {
         let fault = if self.has_quorum(cx.view, Collector::has_answered) {
             Fault::Stale { detail: String::from("the replicas that answered are behind") }
         } else if cx.view.replicas(self.routing.place.partition).len() == 1
-            && replicas.iter().any(|it| {
-                matches!(it.state, CallState::Refused(Nack::Rebuilding | Nack::CorruptRecord))
+            && replicas.iter().any(|call| {
+                matches!(call.state, CallState::Refused(Nack::Rebuilding | Nack::CorruptRecord))
             })
         {
             Fault::Damaged { damaged: 1 }

@@ -52,7 +52,8 @@ pub(crate) enum Miss {
 pub(crate) fn stored_numbers(
     table: &mut dyn Table,
     owner: &Key,
-    (first, limit): (u16, usize),
+    first: u16,
+    limit: usize,
 ) -> (Vec<u16>, Option<u16>) {
     let (mut numbers, mut found) = (Vec::new(), Vec::new());
     let (mut from, last) = (first, chunk_token(owner, CONVERGENT_CHUNKS - 1));
@@ -60,7 +61,7 @@ pub(crate) fn stored_numbers(
         found.clear();
         table.page(chunk_token(owner, from), last, limit, &mut found);
         let Some(end) = found.last().map(|entry| entry.token) else { return (numbers, None) };
-        let own = found.iter().filter(|it| it.token == chunk_token(owner, number_at(it.token)));
+        let own = found.iter().filter(|key| key.token == chunk_token(owner, number_at(key.token)));
         numbers.extend(own.map(|entry| number_at(entry.token)));
         numbers.dedup();
         from = number_at(end) + u16::from(end >= chunk_token(owner, number_at(end)));
@@ -77,10 +78,10 @@ impl ChunkReader {
         let (mut found, mut blocked, mut bytes) = (Vec::new(), Vec::new(), 0);
         let chunks = numbers.iter().map(|&number| chunk_key(owner, number));
         for key in [owner.clone()].into_iter().chain(chunks) {
-            match self.record(cx, &key, (is_for_write, key != *owner)) {
+            match self.record(cx, &key, is_for_write, key != *owner) {
                 Ok(object) => {
                     let entries =
-                        object.iter().filter(|_| key != *owner).flat_map(|it| &it.entries);
+                        object.iter().filter(|_| key != *owner).flat_map(|object| &object.entries);
                     bytes += entries.map(Entry::bytes).sum::<usize>();
                     found.push((key, object));
                 }
@@ -102,14 +103,19 @@ impl ChunkReader {
         self.kept.clear();
         let (next, mut found) = (numbers.get(found.len() - 1).copied(), found.into_iter());
         let head = found.next().and_then(|(_, head)| head).unwrap_or_default();
-        Ok(Loaded { head, chunks: found.filter_map(|(key, it)| Some((key, it?))).collect(), next })
+        Ok(Loaded {
+            head,
+            chunks: found.filter_map(|(key, object)| Some((key, object?))).collect(),
+            next,
+        })
     }
 
     fn record(
         &mut self,
         cx: &mut Context<'_>,
         key: &Key,
-        (is_for_write, is_chunk): (bool, bool),
+        is_for_write: bool,
+        is_chunk: bool,
     ) -> Result<Option<Object>, Miss> {
         if is_for_write && cx.queues.parked.is_held(key.token) {
             return Err(Miss::Blocked(key.token));
@@ -123,7 +129,7 @@ impl ChunkReader {
             Fetch::Found(object) => Ok((!object.is_void()).then_some(object)),
             Fetch::Waiting => Err(Miss::Blocked(key.token)),
             Fetch::Corrupt => {
-                let is_alone = cx.view.place(key).is_ok_and(|it| it.replica_set.len() == 1);
+                let is_alone = cx.view.place(key).is_ok_and(|place| place.replica_set.len() == 1);
                 if is_for_write && is_chunk && is_alone {
                     return Ok(Some(Object::default()));
                 }

@@ -33,7 +33,7 @@ pub(super) struct Page {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct GatherProgress {
     pub(super) head: Object,
     /// The chunks of the named members: those that are still to be read, and the others.
     unread: Vec<u16>,
@@ -85,7 +85,7 @@ impl Page {
     }
 
     pub(super) fn has_all_of(&self, merged: &Self) -> bool {
-        self.head.dots().eq(merged.head.dots()) && merged.chunks.iter().all(|it| self.has(it))
+        self.head.dots().eq(merged.head.dots()) && merged.chunks.iter().all(|chunk| self.has(chunk))
     }
 
     /// The object that this page implies for a chunk that it leaves out.
@@ -144,7 +144,7 @@ pub(super) fn chunks_of<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Vec<u
     numbers.into_iter().collect()
 }
 
-impl Progress {
+impl GatherProgress {
     pub(super) fn new(unread: Vec<u16>, range: Option<Range>) -> Self {
         Self { unread, range, ..Self::default() }
     }
@@ -180,7 +180,8 @@ impl Progress {
             range.take(&self.head, page.chunks, page.next);
             return Ok(());
         }
-        let read = self.unread.partition_point(|&it| page.next.is_none_or(|next| it < next));
+        let read =
+            self.unread.partition_point(|&number| page.next.is_none_or(|next| number < next));
         for number in self.unread.drain(..read.min(PAGE_KEYS_MAX)) {
             let chunk = page.chunks.remove(&number).unwrap_or_else(|| page.absent());
             self.chunk_bytes += chunk.entries.iter().map(Entry::bytes).sum::<usize>();

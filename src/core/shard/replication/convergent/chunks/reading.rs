@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::counting::Counting;
 use super::gather::{GatherOp, Purpose};
-use super::progress::{Progress, Range, chunks_of};
+use super::progress::{GatherProgress, Range, chunks_of};
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::convergent::chunks::{Wanted, members_in, searchable, with_members};
@@ -46,18 +46,18 @@ pub(crate) fn begin(cx: &mut Context<'_>, origin: Origin, request: &Request) -> 
     } else if let Command::GetSearchable { .. } = **command {
         (
             Reading::Searchable,
-            Progress::new(Vec::new(), Some(Range::up_to(HIT_COLLECTION_BYTES_MAX))),
+            GatherProgress::new(Vec::new(), Some(Range::up_to(HIT_COLLECTION_BYTES_MAX))),
         )
     } else {
         (Reading::Members(Wanted::All), plan(&Wanted::All))
     };
-    GatherOp::begin(cx, (Routing { origin, place }, request), progress, Purpose::Read(reading));
+    GatherOp::begin(cx, Routing { origin, place }, request, progress, Purpose::Read(reading));
     Ok(())
 }
 
-fn plan(wanted: &Wanted) -> Progress {
+fn plan(wanted: &Wanted) -> GatherProgress {
     let mut range = match *wanted {
-        Wanted::Names(ref names) => return Progress::new(chunks_of(names), None),
+        Wanted::Names(ref names) => return GatherProgress::new(chunks_of(names), None),
         Wanted::Length => Range::up_to(usize::MAX),
         Wanted::Page { from, count } => {
             Range::new(from, Size::new(count, HIT_COLLECTION_BYTES_MAX))
@@ -65,10 +65,12 @@ fn plan(wanted: &Wanted) -> Progress {
         Wanted::All => Range::up_to(WHOLE_COLLECTION_BYTES_MAX),
     };
     range.is_counting = *wanted == Wanted::Length;
-    Progress::new(Vec::new(), Some(range))
+    GatherProgress::new(Vec::new(), Some(range))
 }
 
-fn plan_part(Download { cursor, bytes, .. }: &Download) -> Result<(Reading, Progress), Fault> {
+fn plan_part(
+    Download { cursor, bytes, .. }: &Download,
+) -> Result<(Reading, GatherProgress), Fault> {
     let (from, witness) = match postcard::take_from_bytes::<Cursor>(cursor) {
         Ok(((from @ 1.., witness), [])) => (from, Some(witness)),
         _ if cursor.is_empty() => (0, None),
@@ -76,7 +78,7 @@ fn plan_part(Download { cursor, bytes, .. }: &Download) -> Result<(Reading, Prog
     };
     let bytes = usize::try_from(*bytes).unwrap_or(usize::MAX).clamp(1, COLLECTION_PART_BYTES);
     let range = Range::new(from, Size::new(bytes, bytes));
-    Ok((Reading::Part(witness), Progress::new(Vec::new(), Some(range))))
+    Ok((Reading::Part(witness), GatherProgress::new(Vec::new(), Some(range))))
 }
 
 fn bad_cursor() -> Fault {
@@ -95,7 +97,7 @@ impl Reading {
         self,
         cx: &mut Context<'_>,
         Routing { origin, place }: Routing,
-        found: Result<Progress, Fault>,
+        found: Result<GatherProgress, Fault>,
     ) {
         let read = found.and_then(|found| self.show(found, place.partition, cx.now.unix_ms));
         // Every replica has sent only what is durable.
@@ -104,7 +106,7 @@ impl Reading {
 
     fn show(
         self,
-        mut found: Progress,
+        mut found: GatherProgress,
         partition: PartitionId,
         unix_ms: u64,
     ) -> Result<Read, Fault> {
@@ -130,10 +132,13 @@ impl Reading {
     }
 
     /// The value of a split collection; `None` if concurrent removals have left no member.
-    fn entry(self, Progress { head, chunks, range, .. }: Progress) -> Result<Option<Entry>, Fault> {
+    fn entry(
+        self,
+        GatherProgress { head, chunks, range, .. }: GatherProgress,
+    ) -> Result<Option<Entry>, Fault> {
         let Some(range) = range else {
             let mut members =
-                members_in(&head, chunks.values().cloned(), |it| chunks.contains_key(&it));
+                members_in(&head, chunks.values().cloned(), |number| chunks.contains_key(&number));
             if let Self::Members(Wanted::Names(names)) = &self {
                 members.push(placeholder(names.iter()));
             }

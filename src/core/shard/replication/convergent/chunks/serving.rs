@@ -58,7 +58,7 @@ fn serve(cx: &mut Context<'_>, Serving { from, request, mut loader }: Serving) {
     let owned = cx.partitions.owned(partition).expect("it has just been read");
     let (next, known) = (next.map(|number| chunk_token(&key, number)), owned.clock().clone());
     let filled = |(key, object): (Key, _)| {
-        let object = owned.filled(key.token, object);
+        let object = owned.fill_context(key.token, object);
         (key, object)
     };
     let items = chunks.into_iter().chain([(key, head)]).map(filled).collect();
@@ -75,7 +75,7 @@ fn load(
         Selection::Count => return counting::serve(cx, request, loader),
         Selection::Listed(ref numbers) => (numbers.clone(), None),
         Selection::Range { from, limit } => {
-            stored_numbers(cx.table, owner, (from, limit.clamp(1, PAGE_KEYS_MAX)))
+            stored_numbers(cx.table, owner, from, limit.clamp(1, PAGE_KEYS_MAX))
         }
     };
     let load = Load { owner, numbers: &numbers, bytes_max: PAGE_BYTES_MAX, is_for_write: false };

@@ -49,7 +49,9 @@ impl Survey {
                 cx.partitions.chunked.changed.push((owner, false));
             }
         }
-        self.next =
-            entries.last().filter(|it| it.token < self.last).map(|it| Token(it.token.0 + 1));
+        self.next = entries
+            .last()
+            .filter(|entry| entry.token < self.last)
+            .map(|entry| Token(entry.token.0 + 1));
     }
 }

@@ -82,8 +82,9 @@ impl Sweeper {
     pub(crate) fn take_news(&mut self, cx: &mut Context<'_>) {
         while let Some(id) = cx.partitions.chunked.new_partitions.pop() {
             if cx.table.count(id, CHUNK_BUCKET) > 0 {
-                self.surveys
-                    .extend(cx.view.layout().map(|it| Survey::new(id.tokens(it.partitions))));
+                self.surveys.extend(
+                    cx.view.layout().map(|layout| Survey::new(id.tokens(layout.partitions))),
+                );
             }
         }
         while let Some((key, is_urgent)) = cx.partitions.chunked.changed.pop() {
@@ -100,7 +101,7 @@ impl Sweeper {
     fn schedule(&mut self, cx: &mut Context<'_>, key: Key, delay_ms: u64) {
         let view = cx.view;
         let is_first = view.place(&key).is_ok_and(|place| {
-            place.replica_set.iter().copied().find(|&it| view.is_near(it) && view.reaches(it))
+            place.replica_set.iter().copied().find(|&node| view.is_near(node) && view.reaches(node))
                 == view.me()
         });
         let due = cx.now.mono.plus_ms(delay_ms + if is_first { 0 } else { RETRY_MS });
@@ -153,15 +154,18 @@ impl Sweeper {
 
 impl Sweep {
     fn advance(&mut self, cx: &mut Context<'_>) -> Slice {
-        let owned =
-            cx.partitions.able_to(Duty::Purge, self.partition).filter(|it| it.since == self.since);
-        if owned.is_none_or(|it| !it.may(Duty::LeadWrite)) || !cx.view.serves(self.partition) {
+        let owned = cx
+            .partitions
+            .able_to(Duty::Purge, self.partition)
+            .filter(|owned| owned.since == self.since);
+        if owned.is_none_or(|owned| !owned.may(Duty::LeadWrite)) || !cx.view.serves(self.partition)
+        {
             return Slice::Failed;
         } else if cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2 {
             return Slice::More;
         }
         let owner = &self.key;
-        let (numbers, rest) = stored_numbers(cx.table, owner, (self.next, SLICE_CHUNKS));
+        let (numbers, rest) = stored_numbers(cx.table, owner, self.next, SLICE_CHUNKS);
         let load = Load { owner, numbers: &numbers, bytes_max: PAGE_BYTES_MAX, is_for_write: true };
         let Loaded { head, chunks, next } = match self.loader.load(cx, load) {
             Ok(loaded) => loaded,
@@ -170,16 +174,17 @@ impl Sweep {
         };
         let time = (cx.timestamp(), cx.now.unix_ms);
         let owned = cx.partitions.owned_mut(self.partition).expect("it is ready, see above");
-        let head = owned.filled(owner.token, head);
+        let head = owned.fill_context(owner.token, head);
         let (spans, mut records) = (Spans::of(&head), Records::new());
         for (key, chunk) in chunks {
             // A corrupt chunk keeps failing the reads of its collection, until the collection is
             // deleted.
             let is_lost = chunk.is_void();
             self.found.members += i64::from(is_lost && is_split(&head));
-            records.extend(owned.rewrite((key, &chunk), |entries, next_dot| {
+            records.extend(owned.rewrite(key, &chunk, |entries, next_dot| {
                 spans.sweep(entries, time, next_dot);
-                let sizes = [Kind::Set, Kind::Hash].map(|it| Size::of(&pairs(entries.iter(), it)));
+                let sizes =
+                    [Kind::Set, Kind::Hash].map(|kind| Size::of(&pairs(entries.iter(), kind)));
                 self.found = sizes.into_iter().fold(self.found, Size::plus);
                 is_lost && !is_split(&head) || *entries != chunk.entries
             }));
@@ -213,7 +218,7 @@ impl Sweep {
         }
         // An event that the clock lacked may be an add, unless no holder has it.
         let has_all_adds =
-            owner.spans.are_within(&self.clock) || spans.all(|it| self.stable.contains(it.dot));
+            owner.spans.are_within(&self.clock) || spans.all(|span| self.stable.contains(span.dot));
         let is_far_off = !(found.bytes / 2..=2 * found.bytes).contains(&tally.bytes);
         let is_wrong = if is_quiet { has_all_adds && found != tally } else { is_far_off };
         let may_write = head.is_present(cx.now.unix_ms) && !cx.is(Condition::DiskFull);
@@ -226,9 +231,10 @@ impl Sweep {
         sometimes!("the sweeper found that concurrent removals had emptied a collection", is_empty);
         let time = (cx.timestamp(), cx.now.unix_ms);
         let owned = cx.partitions.owned_mut(self.partition).expect("it has just been read");
-        let record = owned.rewrite((self.key.clone(), head), |entries, next_dot| {
+        let record = owned.rewrite(self.key.clone(), head, |entries, next_dot| {
             if is_empty {
-                let gone = entries.extract_if(.., |it| is_span(it) || is_tally(it)).collect();
+                let gone =
+                    entries.extract_if(.., |entry| is_span(entry) || is_tally(entry)).collect();
                 record_resets(entries, gone, time, next_dot);
             } else {
                 correct_tally(entries, (next_dot(), time.0), found);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::gather::{GatherOp, Purpose};
 use super::loader::{ChunkReader, Load, Miss};
-use super::progress::{Progress, Range, chunks_of};
+use super::progress::{GatherProgress, Range, chunks_of};
 use super::reading::{check_whole, placeholder};
 use crate::api::collection::Pair;
 use crate::api::convergent::Edit;
@@ -44,7 +44,7 @@ pub(super) struct Writing {
 /// from its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Gathered {
-    progress: Progress,
+    progress: GatherProgress,
     loader: ChunkReader,
 }
 
@@ -82,7 +82,8 @@ fn reads_all(edit: &Edit) -> bool {
 /// this replica is asked.
 pub(crate) fn gather(
     cx: &mut Context<'_>,
-    (routing, request): (Routing, &Request),
+    routing: Routing,
+    request: &Request,
     head: Object,
     has_quorum: bool,
 ) -> Result<(), Fault> {
@@ -98,12 +99,12 @@ pub(crate) fn gather(
     }
     let is_needed = is_split(&head);
     let numbers = chunks_of(edit.names().into_iter().filter(|_| is_needed && has_quorum));
-    let mut progress = Progress::new(numbers, range_for(edit, &head).filter(|_| is_needed));
+    let mut progress = GatherProgress::new(numbers, range_for(edit, &head).filter(|_| is_needed));
     let (deadline, fallback) =
         (Deadline::after(cx.now.mono, left_ms), may_fail.then(|| head.clone()));
     progress.head = head;
     let writing = Writing { request: Box::new(request.clone()), deadline, fallback };
-    GatherOp::begin(cx, (routing, &get), progress, Purpose::Write(writing));
+    GatherOp::begin(cx, routing, &get, progress, Purpose::Write(writing));
     Ok(())
 }
 
@@ -125,7 +126,7 @@ impl Writing {
         mut self,
         cx: &mut Context<'_>,
         routing: Routing,
-        found: Result<Progress, Fault>,
+        found: Result<GatherProgress, Fault>,
     ) {
         self.request.left_ms = self.deadline.left_ms(cx.now.mono);
         let mut gathered = Box::<Gathered>::default();
@@ -156,15 +157,15 @@ impl Gathered {
         let (owner, numbers) = (&write.key, &chunks_of(write.edit.names())[..]);
         let load = Load { owner, numbers, bytes_max: usize::MAX, is_for_write: true };
         let loaded = self.loader.load(cx, load)?;
-        let Progress { head, mut chunks, range, covered, .. } = std::mem::take(&mut self.progress);
-        let head = merged(cx, (partition, owner), loaded.head, head);
+        let GatherProgress { head, mut chunks, range, covered, .. } =
+            std::mem::take(&mut self.progress);
+        let head = merged(cx, partition, owner, loaded.head, head);
         let own = loaded.chunks.into_iter().map(|(key, chunk)| (number_at(key.token), chunk));
         let mut named: BTreeMap<u16, Object> = own.collect_map();
         for &number in numbers {
             let own = named.entry(number).or_default();
             if let Some(found) = chunks.remove(&number) {
-                *own =
-                    merged(cx, (partition, &chunk_key(owner, number)), std::mem::take(own), found);
+                *own = merged(cx, partition, &chunk_key(owner, number), std::mem::take(own), found);
             }
         }
         let mut rest = range.filter(|range| range.next.is_none()).map(|range| range.members);
@@ -172,7 +173,7 @@ impl Gathered {
             rest.retain(|(name, _)| !named.contains_key(&chunk_of(name)));
         }
         let owned = cx.partitions.owned(partition).expect("a leader owns the partition");
-        let object = owned.filled(owner.token, head);
+        let object = owned.fill_context(owner.token, head);
         let is_rest_empty = rest.as_ref().is_some_and(Vec::is_empty)
             && covered.is_some_and(|clock| Spans::of(&object).are_within(&clock));
         let head_bytes_max = cx.partitions.chunked.head_bytes_max();
@@ -183,7 +184,8 @@ impl Gathered {
 
 fn merged(
     cx: &mut Context<'_>,
-    (partition, key): (PartitionId, &Key),
+    partition: PartitionId,
+    key: &Key,
     object: Object,
     found: Object,
 ) -> Object {
@@ -200,8 +202,9 @@ impl Chunks {
 
     /// As much of a split collection as the replies to a MULTI need.
     pub(crate) fn shown(&self, head: &Object, edit: &Edit) -> Option<Entry> {
-        let mut members =
-            members_in(head, self.named.values().cloned(), |it| self.named.contains_key(&it));
+        let mut members = members_in(head, self.named.values().cloned(), |number| {
+            self.named.contains_key(&number)
+        });
         match &self.rest {
             Some(rest) => members.extend(rest.iter().cloned()),
             None if reads_all(edit) => {
