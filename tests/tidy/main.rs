@@ -4,6 +4,7 @@
 //! that cannot fail is itself a test failure. Source: ours; the idea of a tidy test comes from the
 //! Rust compiler's repository.
 
+mod capabilities;
 mod cycles;
 mod inventory;
 mod links;
@@ -69,6 +70,11 @@ const RULES: &[Rule] = &[
         name: "bytes from outside are converted without `as`",
         check: no_casts,
         bad: ("src/core/wire/resp.rs", "fn f(a: u64) -> usize { a as usize }"),
+    },
+    Rule {
+        name: "code names the capability that it needs",
+        check: capabilities::no_level_numbers,
+        bad: ("src/core/shard/mod.rs", "fn f() -> bool { view.has_level_5() }"),
     },
     Rule {
         name: "lines have at most 100 columns",

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use peerage_client::Call;
+use peerage_core::api::Capability;
 use peerage_core::hash::PartitionId;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 
-/// The feature level that has such transactions.
-const FEATURE_LEVEL: u64 = 5;
 const PIPELINE_MAX: usize = 256;
 
 /// What the ledgers of all partitions say about one transaction.
@@ -37,7 +36,9 @@ pub(super) fn lost(client: &mut Client) -> Result<Vec<Transaction>, Failure> {
 fn listed(client: &mut Client, list: &str, level: &str) -> Result<Vec<Transaction>, Failure> {
     let status = client.call(&Call::read("STATUS"))?;
     let read = |command| Call::read(command).text("level", level);
-    if status.number("feature_level") < Some(FEATURE_LEVEL)
+    if status
+        .number("feature_level")
+        .is_none_or(|level| !Capability::SpanningTransactions.exists_at(level))
         || client.call(&read("LEDGER_COUNT")).is_ok_and(|it| it.number("count") == Some(0))
     {
         return Ok(Vec::new());

@@ -207,7 +207,7 @@ pub(crate) fn show_status(
     printer.end().map_err(Failure::output)?;
     if format == Format::Table {
         let mut lines = [ring.site_lines(), site_lags(answer)?, ring.activity()].concat();
-        if ring.feature_level == Some(1) {
+        if ring.has_fixed_ring() {
             let advice = "the ring is fixed until every node runs this version and \
                           `peerage cluster upgrade` is run";
             lines.push(format!("feature level 1: {advice}"));

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use clap::Args;
 use peerage_client::{Answer, Call};
+use peerage_core::api::Capability;
 use peerage_core::hash::SLOTS;
 use peerage_core::ordering::OrderBy;
 use serde_json::json;
@@ -21,8 +22,6 @@ use crate::tools::pages;
 const PAGE: u64 = 256;
 /// Default request timeout, in milliseconds.
 const TIMEOUT_MS: u32 = 30_000;
-/// The feature level from which collections have pages.
-const PAGES_LEVEL: u64 = 3;
 /// The state of a replica whose contents differ although its clock does not.
 const DIVERGED: &str = "diverged";
 /// Columns of the table of divergent partitions.
@@ -119,7 +118,11 @@ impl Verify {
         if !self.keys && !self.clocks {
             findings.compare_contents(&mut client)?;
             findings.half_applied = ledgers::lost(&mut client)?;
-            if findings.verdict().is_ok() && status.number("feature_level") >= Some(PAGES_LEVEL) {
+            if findings.verdict().is_ok()
+                && status
+                    .number("feature_level")
+                    .is_some_and(|level| Capability::PagedCollections.exists_at(level))
+            {
                 findings.damaged = verify_trees::damaged(&mut client)?;
             }
         }

@@ -1,5 +1,7 @@
 //! Decides at the end of a run which invariants it should have checked, and which it did check.
 
+use peerage_core::api::Capability;
+
 use super::Outcome;
 use crate::trace::account::{Account, Checks, LOST_WRITE};
 use crate::world::World;
@@ -56,7 +58,8 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("K1", extras.racers > 0),
         (
             "SP1 SP2",
-            extras.spanning > 0 && options.begins_with_level(5) || books.checked.contains("SP1"),
+            extras.spanning > 0 && options.begins_with(Capability::SpanningTransactions)
+                || books.checked.contains("SP1"),
         ),
         ("SP3", books.checked.contains("SP3")),
         ("SP4", truth.ordered.has_seen_intents),

@@ -3,6 +3,8 @@
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
+use peerage_core::api::Capability;
+
 use super::options::Options;
 
 /// Tells this random stream from the others of a seed.
@@ -22,7 +24,8 @@ impl Options {
         ];
         let joins_a_site = sites.is_empty() || sites.places(sites.len() - 1).len() > 1;
         let is_drawn = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ STREAM).random_ratio(1, 3);
-        if is_drawn && others == [0; 5] && joins_a_site && self.old_level() != Some(1) {
+        if is_drawn && others == [0; 5] && joins_a_site && self.begins_with(Capability::RingChanges)
+        {
             (self.log.extras.full_join, self.newcomers, self.birth_trouble_us) = (true, 1, 0);
             (self.rot_every_us, self.astray_every_us, self.disk_full_every_us) = (0, 0, 0);
             (self.disk, self.disk_error_every_us) = (Self::calm(self.seed).disk, 0);

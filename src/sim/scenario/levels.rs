@@ -4,7 +4,7 @@
 //! seed keeps its mode, its sites, search and conditional writes, and begins at a level that has
 //! them. It drops the other workloads that its level would refuse.
 
-use peerage_core::api::Mode;
+use peerage_core::api::{Capability, Mode};
 use peerage_core::cluster::LEVEL_MAX;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
@@ -53,9 +53,9 @@ impl Options {
         Some(self.log.extras.old_level.into()).filter(|level| (1..LEVEL_MAX).contains(level))
     }
 
-    /// Whether the cluster has this level from the start.
-    pub(crate) fn begins_with_level(&self, level: u32) -> bool {
-        self.old_level().is_none_or(|first| first >= level)
+    /// Whether the cluster has `capability` from the start.
+    pub(crate) fn begins_with(&self, capability: Capability) -> bool {
+        self.old_level().is_none_or(|first| capability.exists_at(first))
     }
 
     /// The level that the run needs and does not begin with, and the setting that needs it.
@@ -69,13 +69,13 @@ impl Options {
     /// The level that the cluster itself needs, and the setting that needs it.
     fn level_of_cluster(&self) -> (u8, &'static str) {
         if !self.sites().is_empty() {
-            (3, "site")
+            (level_of(Capability::Sites), "site")
         } else if self.log.mode == Mode::PrimarySecondary {
-            (2, "mode")
+            (level_of(Capability::Modes), "mode")
         } else if self.log.conditional > 0 {
-            (2, "conditional")
+            (level_of(Capability::Consensus), "conditional")
         } else if self.search {
-            (2, "search")
+            (level_of(Capability::Search), "search")
         } else {
             (1, "nodes")
         }
@@ -85,21 +85,25 @@ impl Options {
     fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 12] {
         let extras = &mut self.log.extras;
         [
-            (2, "transactions", &mut self.log.transactions),
-            (2, "probers", &mut extras.probers),
+            (level_of(Capability::Consensus), "transactions", &mut self.log.transactions),
+            (level_of(Capability::Consensus), "probers", &mut extras.probers),
             // They need their bucket at once, and then wait for the upgrade.
-            (2, "spanning", &mut extras.spanning),
-            (3, "subscribers", &mut extras.subscribers),
-            (3, "ring_probers", &mut extras.ring_probers),
-            (3, "racers", &mut extras.racers),
-            (3, "mergers", &mut extras.mergers),
-            (3, "cachers", &mut extras.cachers),
-            (3, "consumers", &mut extras.consumers),
-            (4, "converters", &mut extras.converters),
-            (5, "chain_writers", &mut extras.chain_writers),
-            (5, "trackers", &mut extras.trackers),
+            (level_of(Capability::Consensus), "spanning", &mut extras.spanning),
+            (level_of(Capability::KeyspaceNotifications), "subscribers", &mut extras.subscribers),
+            (level_of(Capability::MajorityLosses), "ring_probers", &mut extras.ring_probers),
+            (level_of(Capability::OrderedWrites), "racers", &mut extras.racers),
+            (level_of(Capability::BucketKinds), "mergers", &mut extras.mergers),
+            (level_of(Capability::Eviction), "cachers", &mut extras.cachers),
+            (level_of(Capability::ChangeFeed), "consumers", &mut extras.consumers),
+            (level_of(Capability::BucketConversion), "converters", &mut extras.converters),
+            (level_of(Capability::AllowMult), "chain_writers", &mut extras.chain_writers),
+            (level_of(Capability::ClientTracking), "trackers", &mut extras.trackers),
         ]
     }
+}
+
+fn level_of(capability: Capability) -> u8 {
+    u8::try_from(capability.level()).expect("there are few feature levels")
 }
 
 #[cfg(test)]

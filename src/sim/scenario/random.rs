@@ -15,7 +15,7 @@
 //! other replication factors, and are removed, alive or after their loss. In a quarter of these
 //! seeds nothing else goes wrong, so that the oracles of availability apply throughout.
 
-use peerage_core::api::Mode;
+use peerage_core::api::{Capability, Mode};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -185,7 +185,9 @@ impl Options {
     fn draw_spanning(&mut self) {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ SPANNING_STREAM);
         let upgrades = self.log.extras.upgrade_every_us > 0;
-        let has_level = self.begins_with_level(if upgrades { 2 } else { 5 });
+        let needed =
+            if upgrades { Capability::Consensus } else { Capability::SpanningTransactions };
+        let has_level = self.begins_with(needed);
         if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
             self.log.extras.spanning = 3;
         }

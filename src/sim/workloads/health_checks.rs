@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use peerage_core::api::Subcode;
+use peerage_core::api::{Capability, Subcode};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::{ExtensionExt, LayoutExt};
 use peerage_core::hash::BucketId;
@@ -129,7 +129,8 @@ impl Probe {
         if host.has_bucket(BUCKET) {
             lines.extend([format!("KV.BUCKET {BUCKET}"), format!("GET {key}")]);
         }
-        if host.layout().is_some_and(|layout| layout.feature_level > 1) {
+        if host.layout().is_some_and(|layout| Capability::Consensus.exists_at(layout.feature_level))
+        {
             let set = format!("SET {key}s {}", io.env.now_us);
             lines.extend([String::from("SELECT 1"), set, format!("INCR {key}i")]);
         }

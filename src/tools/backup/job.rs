@@ -5,7 +5,7 @@ use std::io::{BufWriter, Seek, Write};
 use std::path::PathBuf;
 
 use peerage_client::Call;
-use peerage_core::api::{Consistency, FUNCTIONS_BUCKET, Mode};
+use peerage_core::api::{Capability, Consistency, FUNCTIONS_BUCKET, Mode};
 
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
@@ -18,11 +18,6 @@ use crate::tools::failure::Failure;
 use crate::tools::host::{File, Host, Progress};
 use crate::tools::pages;
 use crate::tools::parts::Part;
-
-/// The feature level that has snapshots.
-const SNAPSHOT_LEVEL: u32 = 4;
-/// The one that has transactions across partitions.
-const CUT_LEVEL: u32 = 5;
 
 pub(crate) struct Job<'a> {
     /// The word that begins its messages.
@@ -73,7 +68,7 @@ impl Job<'_> {
         let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
             Ok(has_snapshots
                 && status.partitions > 1
-                && status::read(client)?.feature_level >= CUT_LEVEL
+                && Capability::Cuts.exists_at(status::read(client)?.feature_level)
                 && cut::is_needed(client, &level)?)
         };
         let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
@@ -140,7 +135,7 @@ impl Job<'_> {
     fn has_snapshots(&self, host: &Host, status: &Status, level: &ReadLevel) -> bool {
         let need = if self.no_snapshot {
             return false;
-        } else if status.feature_level < SNAPSHOT_LEVEL {
+        } else if !Capability::Snapshots.exists_at(status.feature_level) {
             "`peerage cluster upgrade`"
         } else if !level.reads_majority() {
             "--level quorum or higher"

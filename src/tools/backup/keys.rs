@@ -5,6 +5,7 @@
 //! its type (empty for a string), its expiry time (0 for none) and its value.
 //! A `Part` frame has the number of its part, the number of all parts, and one record.
 
+use peerage_core::api::Capability;
 use peerage_core::api::collection::{self, KindExt};
 use peerage_core::encoding::{put_varint, varint};
 
@@ -14,7 +15,8 @@ use crate::tools::parts::Part;
 
 /// The kind of frame for these records.
 pub(crate) fn frame_kind(records: &[Stored]) -> Kind {
-    if records.iter().any(|record| feature_level(record) > 2) {
+    if records.iter().any(|record| feature_level(record) >= Capability::OrderedCollections.level())
+    {
         Kind::Level3Keys
     } else {
         Kind::Keys

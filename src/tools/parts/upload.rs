@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_client::{Answer, Call};
-use peerage_core::api::RequestId;
 use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::api::{Capability, RequestId};
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::COLLECTION_PART_BYTES;
 
@@ -77,7 +77,12 @@ impl Limits {
         let bucket = bucket.unwrap_or(DEFAULT_BUCKET);
         let of_bucket = self.buckets.get(bucket);
         let bytes_max = self.value_bytes_max.min(of_bucket.copied().unwrap_or(usize::MAX));
-        self.feature_level >= if self.convergent.contains(bucket) { 4 } else { 3 }
+        let needed = if self.convergent.contains(bucket) {
+            Capability::ConvergentChunks
+        } else {
+            Capability::PagedCollections
+        };
+        needed.exists_at(self.feature_level)
             && text.len() > bytes_max.min(4 * COLLECTION_PART_BYTES) / STORED_GROWTH
     }
 }

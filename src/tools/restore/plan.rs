@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use peerage_client::Call;
-use peerage_core::api::{Consistency, FUNCTIONS_BUCKET};
+use peerage_core::api::{Capability, Consistency, FUNCTIONS_BUCKET};
 use peerage_core::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 
 use super::census::Census;
@@ -252,7 +252,11 @@ impl Plan {
     /// Fails if the bucket cannot hold the types of its keys.
     fn check_types(&self, Target { name, policy, census, .. }: &Target) -> Result<(), String> {
         let has_functions = name == FUNCTIONS_BUCKET && !policy.is_listed();
-        let level = policy.feature_level(census).max(if has_functions { 5 } else { 1 });
+        let level = policy.feature_level(census).max(if has_functions {
+            Capability::Functions.level()
+        } else {
+            1
+        });
         if level == u32::MAX {
             Err(String::from("has a type that this version does not know; use a newer one"))
         } else if self.status.feature_level < level {

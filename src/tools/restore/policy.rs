@@ -12,7 +12,7 @@
 //! replicas.
 
 use peerage_client::Call;
-use peerage_core::api::Mode;
+use peerage_core::api::{Capability, Mode};
 
 use super::census::Census;
 use super::siblings::SiblingPolicy;
@@ -106,12 +106,14 @@ impl Policy {
     /// The feature level that these keys need under this policy.
     pub(super) fn feature_level(&self, census: &Census) -> u32 {
         let level = match &self.after {
-            Some(it) if it.allow_mult => 5,
-            Some(it) if it.convergent && (census.has_ttl || census.has_parts) => 4,
-            Some(it) if it.single_partition || it.convergent || it.evict => 3,
-            _ if census.has_parts => 3,
+            Some(it) if it.allow_mult => Capability::AllowMult.level(),
+            Some(it) if it.convergent && census.has_ttl => Capability::ConvergentExpiry.level(),
+            Some(it) if it.convergent && census.has_parts => Capability::ConvergentChunks.level(),
+            Some(it) if it.single_partition || it.convergent => Capability::BucketKinds.level(),
+            Some(it) if it.evict => Capability::Eviction.level(),
+            _ if census.has_parts => Capability::PagedCollections.level(),
             Some(it) if !it.linearizable && !it.has_index() => 1,
-            Some(_) | None => 2,
+            Some(_) | None => Capability::LayoutExtension.level(),
         };
         census.feature_level.max(level)
     }

@@ -1,7 +1,7 @@
 //! The state of the ring in a STATUS reply, put into words for `status`, `cluster wait` and `dev`.
 
 use peerage_client::Answer;
-use peerage_core::api::Mode;
+use peerage_core::api::{Capability, Mode};
 use peerage_core::cluster::ring::SiteStatus;
 use serde::Deserialize;
 
@@ -168,10 +168,14 @@ impl RingState {
         if self.sites.iter().any(|site| site.name == member.site && site.advice.is_some()) {
             return None;
         }
-        let first =
-            if self.feature_level == Some(1) { "`peerage cluster upgrade` and " } else { "" };
+        let first = if self.has_fixed_ring() { "`peerage cluster upgrade` and " } else { "" };
         let advice = format!("waiting: {name} needs {first}`peerage cluster add {name}`");
         (member.ring == "standby").then_some(advice)
+    }
+
+    /// Whether the cluster must be upgraded before its ring can change.
+    pub(crate) fn has_fixed_ring(&self) -> bool {
+        self.feature_level.is_some_and(|level| !Capability::RingChanges.exists_at(level))
     }
 }
 

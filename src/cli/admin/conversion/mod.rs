@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
 use peerage_client::Call;
+use peerage_core::api::Capability;
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use serde::Deserialize;
@@ -115,7 +116,11 @@ pub(super) fn convert(
     consent: Consent,
 ) -> Result<(), Failure> {
     let (client, mut moves) = (&mut connect(flags)?, Vec::new());
-    if client.call(&Call::read("STATUS"))?.number("feature_level") < Some(4) {
+    if client
+        .call(&Call::read("STATUS"))?
+        .number("feature_level")
+        .is_none_or(|level| !Capability::BucketConversion.exists_at(level))
+    {
         let text = "a conversion needs `peerage cluster upgrade` first; nothing was changed";
         return Err(Failure::Failed(text.to_owned()));
     }

@@ -1,5 +1,7 @@
 //! When the cluster had which feature level, for the guarantees that begin with one.
 
+use peerage_core::api::Capability;
+
 use super::History;
 
 /// The time that a cluster has spent below the newest feature level.
@@ -12,6 +14,11 @@ pub(crate) struct OldLevel {
 }
 
 impl History {
+    /// Whether every shard of every node has had `capability` from `since_us` on.
+    pub(crate) fn supports_since(&self, capability: Capability, since_us: u64) -> bool {
+        self.has_level_since(capability.level(), since_us)
+    }
+
     /// Whether every shard of every node has had at least this feature level from `since_us` on.
     pub(crate) fn has_level_since(&self, level: u32, since_us: u64) -> bool {
         self.old_level.is_none_or(|old| {

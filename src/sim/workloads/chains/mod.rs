@@ -9,7 +9,7 @@ mod oracle;
 
 use std::ops::Range;
 
-use peerage_core::api::RequestId;
+use peerage_core::api::{Capability, RequestId};
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -89,7 +89,7 @@ impl ChainWriters {
         let seen = context.map_or(&[][..], |it| &it.seen);
         let is_chained = context.is_some_and(|it| it.written_us.is_some());
         let number = self.history.begin_write(seen, is_chained, deletes);
-        let empty = (!io.env.options.begins_with_level(5)).then_some("");
+        let empty = (!io.env.options.begins_with(Capability::AllowMult)).then_some("");
         let token = context.map(|it| it.token.as_str()).or(empty);
         let option = token.map(|token| format!(" CONTEXT {token}")).unwrap_or_default();
         let command =
@@ -191,7 +191,8 @@ impl ClientFamily for ChainWriters {
 /// Creates the bucket, if the scenario has such clients.
 pub(crate) fn create_bucket(world: &mut World) {
     let Some(client) = world.clients.family::<ChainWriters>().connections().next() else { return };
-    let policy = format!(r#""allow_mult":{}"#, world.env.options.begins_with_level(5));
+    let policy =
+        format!(r#""allow_mult":{}"#, world.env.options.begins_with(Capability::AllowMult));
     create_bucket_with(world, client, (BUCKET, &policy));
 }
 

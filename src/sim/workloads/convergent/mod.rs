@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use peerage_core::api::{RequestId, chunk_owner};
+use peerage_core::api::{Capability, RequestId, chunk_owner};
 use peerage_core::causality::Dot;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::shard::Record;
@@ -84,7 +84,7 @@ impl Mergers {
             has_id.then(|| RequestId::of_time(UNIX_MS_START + now_us / 1_000, random.random()));
         let history = self.histories.entry(subject).or_insert_with(|| History::new(subject));
         let call = history.begin(action, scope, now_us);
-        let may_expire = io.truth.history.has_level_since(4, now_us);
+        let may_expire = io.truth.history.supports_since(Capability::ConvergentExpiry, now_us);
         self.send(io, index, Sent { subject, call, id, attempt: 1, may_expire });
     }
 
@@ -211,8 +211,9 @@ pub(crate) fn check_final_state(world: &mut World) {
         Some(subject.key())
     });
     for history in world.clients.family_mut::<Mergers>().histories.values_mut() {
-        let applies =
-            history.excuse_old_shares(|at_us| world.truth.history.has_level_since(4, at_us));
+        let applies = history.excuse_old_shares(|at_us| {
+            world.truth.history.supports_since(Capability::CounterRuns, at_us)
+        });
         world.env.books.excuses("below feature level 4 the reset of a counter is inexact", applies);
     }
     let Mergers { histories, .. } = world.clients.family();

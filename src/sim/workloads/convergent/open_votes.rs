@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::api::Capability;
 use peerage_core::shard::ShownRound;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -28,8 +29,6 @@ const CASES: [&str; 5] = [
     "SADD K old | SADD K new | SET K 3; EXPIRE K 0 | SISMEMBER K old = 0",
     "SADD K old | SADD K new | DEL K | SADD K later; SISMEMBER K later = 1",
 ];
-/// The first feature level with this guarantee.
-const LEVEL: u32 = 5;
 
 /// `site` is cut off, and `far` is a node of another site.
 pub(super) fn check(
@@ -37,7 +36,7 @@ pub(super) fn check(
     (site, far): (&[Place], Place),
     random: &mut Xoshiro256PlusPlus,
 ) {
-    if !world.truth.history.has_level_since(LEVEL, world.env.now_us) {
+    if !world.truth.history.supports_since(Capability::NamedRounds, world.env.now_us) {
         return;
     }
     let text = CASES.choose(random).expect("there are cases");

@@ -153,8 +153,8 @@ impl History {
 
     /// Below feature level 4, a node's increments are one share, which an increment brings back
     /// whole if it is concurrent with a reset. Allows that, and returns whether it has happened.
-    pub(super) fn excuse_old_shares(&mut self, has_level_4: impl Fn(u64) -> bool) -> bool {
-        let old_calls = self.calls.partition_point(|call| !has_level_4(call.began_us));
+    pub(super) fn excuse_old_shares(&mut self, had_runs_at: impl Fn(u64) -> bool) -> bool {
+        let old_calls = self.calls.partition_point(|call| !had_runs_at(call.began_us));
         let fails = old_calls > 0 && self.check(false).is_err();
         self.old_calls = old_calls;
         fails && self.check(false).is_ok()

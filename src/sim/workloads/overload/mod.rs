@@ -16,6 +16,8 @@ use std::ops::Range;
 
 use rand::RngExt as _;
 
+use peerage_core::api::Capability;
+
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::{self, Reply};
@@ -26,8 +28,6 @@ use crate::scenario::Place;
 const LARGE_BYTES: usize = 8 * 1024;
 /// A pipeline of large values has so many times fewer commands.
 const LARGE_DIVISOR: usize = 8;
-/// The feature level that has every kind of command.
-const LEVEL_OF_ALL_KINDS: u32 = 3;
 /// The random-stream key for the nodes of a flood.
 const TARGETS: u64 = 0x0066_6c6f_6f64;
 
@@ -85,7 +85,7 @@ impl Flooders {
     }
 
     fn flood(&mut self, io: &mut Io<'_>) {
-        let has_all = io.truth.feature_level() >= LEVEL_OF_ALL_KINDS;
+        let has_all = Capability::RecentResults.exists_at(io.truth.feature_level());
         let kinds = if has_all { Kind::ALL.len() } else { Kind::ALL.len() / 2 };
         let position = io.env.options.seed.wrapping_add(self.floods) % kinds as u64;
         let kind = Kind::ALL[usize::try_from(position).expect("there are few kinds")];

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::ops::Range;
 
+use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -119,8 +120,10 @@ impl PipelineClient {
         }
         // A lost site may take a log's majority with it, unless the run has clients of the log.
         let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
-        let counts =
-            has_log && io.truth.feature_level() >= 2 && level == "quorum" && self.random.random();
+        let counts = has_log
+            && Capability::Consensus.exists_at(io.truth.feature_level())
+            && level == "quorum"
+            && self.random.random();
         self.prepared[turn] = (!counts).then_some(serial);
         let commands = if counts { self.draw_counts() } else { self.draw() };
         let mut text = format!("SELECT {}\r\nKV.CONSISTENCY LEVEL {level}\r\n", u8::from(counts));

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::api::Capability;
 use peerage_core::causality::ActorExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::Record;
@@ -65,7 +66,7 @@ pub(crate) struct Races {
     /// The values that were written outside the log.
     plain: BTreeSet<Bytes>,
     /// When the last call began that a node below feature level 5 may have executed.
-    below_level_5_us: u64,
+    losers_outlive_until_us: u64,
     /// The final reads that have not succeeded and are not under way.
     last_reads: Vec<Operation>,
     is_finished: bool,
@@ -155,7 +156,7 @@ impl Races {
             };
             let overlaps = other.began_us <= call.ended_us && call.began_us <= other.ended_us;
             (overlaps
-                && other.began_us <= self.below_level_5_us
+                && other.began_us <= self.losers_outlive_until_us
                 && winner != value
                 && is_plain(winner)
                 && is_plain(value))
@@ -219,8 +220,8 @@ impl Races {
         let (began_us, label) = (io.env.now_us, format!("n{} {:?}", via + 1, operation.form));
         let call =
             Call { commands, began_us, ended_us: began_us, outcome: Outcome::Unknown, role, label };
-        if !io.truth.history.has_level_since(5, began_us) {
-            self.below_level_5_us = began_us;
+        if !io.truth.history.supports_since(Capability::LosersExpire, began_us) {
+            self.losers_outlive_until_us = began_us;
         }
         self.racers[racer].sent = Some((operation, call));
     }

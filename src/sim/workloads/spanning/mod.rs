@@ -19,6 +19,7 @@ mod workload;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use peerage_core::api::Capability;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 
@@ -288,7 +289,8 @@ fn last_reply(io: &mut Io<'_>, client: usize) -> Option<Reply> {
 }
 
 fn may_begin(io: &Io<'_>) -> bool {
-    io.truth.history.has_level_since(5, io.env.now_us) && !pace::is_resting(io.env)
+    io.truth.history.supports_since(Capability::SpanningTransactions, io.env.now_us)
+        && !pace::is_resting(io.env)
 }
 
 /// The longest time for a message and a disk operation, without faults.

@@ -3,8 +3,9 @@
 //! Every simulated node runs this release, so the operator vouches for those that are unreachable.
 //! They go on at the old level until they hear of the new one.
 
+use peerage_core::api::Capability;
+use peerage_core::cluster::LEVEL_MAX;
 use peerage_core::cluster::ring::Command;
-use peerage_core::cluster::{LEVEL_1, LEVEL_MAX};
 use rand::RngExt as _;
 
 use super::Planner;
@@ -31,7 +32,7 @@ impl World {
     pub(super) fn awaits_upgrade(&self, step: RingStep) -> bool {
         use RingStep::{Cancel, ForceRemove, Remove, Replace, SetReplicas};
         matches!(step, Remove | Replace | SetReplicas(_) | Cancel | ForceRemove)
-            && !self.truth.history.has_level_since(LEVEL_1 + 1, self.env.now_us)
+            && !self.truth.history.supports_since(Capability::RingChanges, self.env.now_us)
     }
 
     /// Upgrades the healed cluster, unless that has happened.

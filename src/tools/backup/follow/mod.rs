@@ -21,6 +21,8 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
+use peerage_core::api::Capability;
+
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
 use super::output::{cannot_write, json};
@@ -35,8 +37,6 @@ use capture::Capture;
 use keeper::Keeper;
 use recorder::Recorder;
 
-/// The feature level that has cuts.
-const FEATURE_LEVEL: u32 = 5;
 /// Nodes remember only recent changes, so the feeds are read this often whatever the interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The attempts in a row that may be overtaken before that counts as a failure.
@@ -195,7 +195,7 @@ impl ContinuousBackup<'_> {
                 self.directory.display(),
                 status.cluster
             )));
-        } else if status.feature_level < FEATURE_LEVEL {
+        } else if !Capability::Cuts.exists_at(status.feature_level) {
             let text = "a continuous backup needs feature level 5; run `peerage cluster upgrade`";
             return Err(Failure::Failed(String::from(text)));
         }

@@ -24,6 +24,8 @@ use std::io;
 
 use peerage_client::Call;
 
+use peerage_core::api::Capability;
+
 use super::Remote;
 use crate::tools::client::Client;
 use crate::tools::import::check::Counts;
@@ -178,6 +180,9 @@ fn needs_tags(target: &mut Client) -> bool {
     let buckets = target.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
     buckets.is_some_and(|all| !all.iter().any(|it| it.claim("single_partition")))
         && target.call(&Call::read("STATUS")).is_ok_and(|it| {
-            it.number("partitions") > Some(1) && it.number("feature_level") < Some(5)
+            it.number("partitions") > Some(1)
+                && it
+                    .number("feature_level")
+                    .is_none_or(|level| !Capability::SpanningTransactions.exists_at(level))
         })
 }
