@@ -175,7 +175,7 @@ impl Line {
                 return Err(format!("unknown encoding {other:?}; only base64 is supported"));
             }
         };
-        let key = present(fields.get(key_name)?).ok_or_else(|| format!("missing {key_name}"))?;
+        let key = present(fields.get(key_name)?).ok_or_else(|| missing_key(key_name))?;
         let value = match schema.values {
             Values::Text => present(fields.get(value_name)?),
             Values::Json => fields.get(value_name)?,
@@ -366,6 +366,11 @@ pub(crate) fn next_line(
             return Ok(Some(text));
         }
     }
+}
+
+/// The problem of a record that lacks the field with its key.
+pub(crate) fn missing_key(field: impl fmt::Display) -> String {
+    format!("missing {field}")
 }
 
 #[cfg(test)]

@@ -11,11 +11,7 @@ const ALLOWED: &[&str] = &[
     "efused (os error",
     // A reply whose words Redis has fixed.
     "ERR Function not found",
-    // The prompt of `peerage dev` reads the output of a child process.
-    ": key not found",
-    // These only choose a hint, or the events that a report shows.
-    "missing key",
-    "no value has a field",
+    // These only choose the events that a report shows.
     "log request",
     "log reply",
 ];

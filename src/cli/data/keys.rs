@@ -17,6 +17,11 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer, text};
 use crate::tools::parts::{self, Limits, Part, Upload};
 
+/// Follows the key in the error of `get`. `peerage dev` reads it from a child process.
+pub(crate) const NOT_FOUND: &str = ": key not found";
+/// Precedes the context at the end of that error.
+pub(crate) const CONTEXT_LABEL: &str = "; its context is ";
+
 /// Arguments of `get`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
@@ -233,7 +238,7 @@ impl Get {
         printer.end().map_err(Failure::output)?;
         if absent {
             let text = text::printable_cut(key, 60);
-            let words = format!("{text}: key not found; its context is {context}");
+            let words = format!("{text}{NOT_FOUND}{CONTEXT_LABEL}{context}");
             return Err(Failure::Failed(words));
         }
         Ok(())
@@ -417,7 +422,7 @@ pub(super) fn write_value(value: &[u8]) -> Result<(), Failure> {
 }
 
 fn not_found(key: &[u8]) -> Failure {
-    Failure::Failed(format!("{}: key not found", text::printable_cut(key, 60)))
+    Failure::Failed(format!("{}{NOT_FOUND}", text::printable_cut(key, 60)))
 }
 
 fn about(key: &[u8], failure: Failure) -> Failure {

@@ -13,6 +13,7 @@ use clap::ArgMatches;
 use serde::Deserialize;
 
 use super::prompt::Reply;
+use crate::cli::data::keys::{CONTEXT_LABEL, NOT_FOUND};
 use crate::cli::failure::Failure;
 use crate::cli::output::text;
 use crate::cli::parser::{self, Grammar};
@@ -88,8 +89,8 @@ impl CommandLine {
         variables.push(("PEERAGE_OUTPUT", "jsonl".into()));
         let (mut reply, mut context) = (Reply::default(), None);
         let printed = match self.output(arguments, variables) {
-            Err(Failure::Failed(why)) if why.contains(": key not found") => {
-                context = why.rsplit_once("; its context is ").map(|(_, token)| token.to_owned());
+            Err(Failure::Failed(why)) if why.contains(NOT_FOUND) => {
+                context = why.rsplit_once(CONTEXT_LABEL).map(|(_, token)| token.to_owned());
                 reply.add_value(None, 0);
                 why.rsplit_once('\n').map(|(warnings, _)| warnings.to_owned()).unwrap_or_default()
             }

@@ -22,8 +22,8 @@ pub enum InternalReply {
     EarlierBatch {
         is_applied: bool,
     },
-    /// A reply without contents: a barrier has passed, a blocked client may try again, or a
-    /// partition has applied its part of a transaction.
+    /// A reply without contents: a barrier has passed, a blocked client may try again, a
+    /// partition has applied its part of a transaction, or an EXPLAIN need not read its key.
     Ack,
 }
 

@@ -44,6 +44,8 @@ pub enum Subcode {
     NoBucket,
     /// The command, or this form of it, is not served.
     NotSupported,
+    /// The text itself says that the request had no effect.
+    NothingApplied,
     /// The token has the role, but its scope excludes the request.
     OutOfScope,
     /// A retry is known to have been applied, but cannot get its first reply.
@@ -97,6 +99,7 @@ impl Subcode {
         // The Redis protocol refuses a subcommand in the words of Redis.
         text.contains(self.phrase())
             || self == Self::NotSupported && text.contains("unknown subcommand")
+            || self == Self::NothingApplied && text.contains("nothing was changed")
     }
 
     fn phrase(self) -> &'static str {
@@ -107,6 +110,7 @@ impl Subcode {
             Self::BucketNotEmpty => "is not empty",
             Self::NoBucket => "no such bucket; see `peerage bucket list`",
             Self::NotSupported => "not supported",
+            Self::NothingApplied => "nothing was applied",
             Self::OutOfScope => "no permission",
             Self::ResultForgotten => "an earlier attempt was applied, and",
             Self::TooFewReplicas => "too few replicas",

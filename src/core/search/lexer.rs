@@ -9,6 +9,7 @@ use std::ops::Range;
 use super::fields::Schema;
 use super::fields::condition::Reader;
 use super::query::{Query, ends_word, folded, phrase, prefix, quoted, term};
+use super::warning::Warning;
 use crate::api::search::Language;
 use crate::limits::{FIELD_PATH_BYTES_MAX, QUERY_CONDITIONS_MAX};
 
@@ -28,7 +29,7 @@ pub(super) enum Token {
 pub(super) struct Lexed {
     /// Each with its bytes in the query.
     pub(super) tokens: Vec<(Token, Range<usize>)>,
-    pub(super) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
     /// All names that would matter if they were fields.
     pub(super) names: BTreeSet<String>,
     /// Those that are written as in a condition, and are no fields.
@@ -120,10 +121,10 @@ impl<'a> Lexer<'a> {
                 self.groups.push(Some(name));
                 return Ok(Some((Token::Open, inner)));
             }
-            (true, None) => self.lexed.warnings.push(format!(
+            (true, None) => self.lexed.warnings.push(Warning::Other(format!(
                 "{name} was searched as a word; a condition on that field has a colon and no \
                  spaces, as in {name}:value or {name}:>5"
-            )),
+            ))),
             // Not a URL, a path in C++ or a time of day.
             (false, Some(value))
                 if !value.starts_with("//")

@@ -29,6 +29,7 @@ pub mod selection;
 pub(crate) mod snippet;
 #[cfg(test)]
 mod tests;
+mod warning;
 
 pub(crate) use inbox::{Ask, Feed};
 pub use inbox::{Document, Inbox, Job, Slot, Work};

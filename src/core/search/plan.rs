@@ -14,6 +14,7 @@ use super::query::{self, EVERYTHING};
 use super::question::Question;
 use super::rewrite::rewrite;
 use super::selection::{Details, Position, Selection, most_frequent};
+use super::warning::Warning;
 use crate::api::search::fields::{Counts, FieldChoice, Refinement};
 use crate::api::search::{Goal, Language, Search, Subject, Syntax, TextQuery};
 use crate::limits::{
@@ -32,6 +33,8 @@ pub(crate) struct Plan {
     pub(crate) question: Option<String>,
     pub(crate) selection: Selection,
     pub(crate) warnings: Vec<String>,
+    /// Whether a warning is about a field that no value has.
+    lacks_field: bool,
     /// Identifies the search in its cursors; `None` = it has no pages.
     identity: Option<u64>,
 }
@@ -107,8 +110,8 @@ impl Plan {
         plan.read_goal(search, language)?;
         if let Some(text) = filter {
             let query = plan.rewritten(TextQuery { syntax: Syntax::All, text });
-            let parsed = query::parse_with(&query, language, plan.selection.schema.as_ref());
-            plan.warnings.extend(parsed.map_err(|error| format!("in the filter: {error}"))?.1);
+            let parsed = query::parse_typed(&query, language, plan.selection.schema.as_ref());
+            plan.warn(parsed.map_err(|error| format!("in the filter: {error}"))?.1);
             plan.selection.filters.push(query.text);
         }
         plan.check_choice(search);
@@ -144,6 +147,13 @@ impl Plan {
         counts
     }
 
+    fn warn(&mut self, warnings: Vec<Warning>) {
+        for warning in warnings {
+            self.lacks_field |= matches!(warning, Warning::MissingField(_));
+            self.warnings.push(warning.text().to_owned());
+        }
+    }
+
     fn read_goal(&mut self, search: &Search, language: Language) -> Result<(), String> {
         let query = |syntax, text: &str| Some(TextQuery { syntax, text: text.to_owned() });
         let is_refined = search.refinement != Refinement::default();
@@ -170,9 +180,9 @@ impl Plan {
         };
         if let Some(query) = &self.query {
             let (parsed, warnings) =
-                query::parse_with(query, language, self.selection.schema.as_ref())?;
+                query::parse_typed(query, language, self.selection.schema.as_ref())?;
             self.is_scored = !parsed.scored_leaves().is_empty();
-            self.warnings.extend(warnings);
+            self.warn(warnings);
         }
         Ok(())
     }
@@ -199,7 +209,7 @@ impl Plan {
                 self.warnings.extend(rewritten.warnings);
                 let text = if rewritten.has_conditions { &rewritten.text } else { text };
                 let question = Question::new(text, language, schema)?;
-                self.warnings.extend(question.warnings);
+                self.warn(question.warnings);
                 self.selection.filters.extend(Some(question.filter).filter(|it| !it.is_empty()));
                 // An index must never get a filter that it cannot parse.
                 self.selection.filter(language)?;
@@ -222,6 +232,7 @@ impl Plan {
         let has_words = self.is_scored || !matches!(search.goal, Goal::Text(_));
         for (setting, name) in chosen_names(&search.goal, choice) {
             if has_words && !schema.contains_key(name) {
+                self.lacks_field = true;
                 self.warnings.push(format!(
                     "no value has a field {name}, which is in the bucket's {setting}"
                 ));
@@ -241,14 +252,16 @@ impl Plan {
         }
         for (field, verb) in sorted.chain(counted.iter().map(|field| (field, "counted"))) {
             let problem = match schema.get(field) {
-                None => format!("no value has a field {field}"),
+                None => {
+                    self.lacks_field = true;
+                    format!("no value has a field {field}")
+                }
                 Some(kinds) if kinds.has_scalars() => continue,
                 Some(_) => format!("{field} has only nested fields"),
             };
             self.warnings.push(format!("{problem}, so nothing is {verb} by it"));
         }
-        let lacks_field = self.warnings.iter().any(|it| it.starts_with("no value has a field"));
-        if beyond_limits > 0 && (lacks_field || !schema.is_empty()) {
+        if beyond_limits > 0 && (self.lacks_field || !schema.is_empty()) {
             self.warnings.push(format!(
                 "{beyond_limits} value(s) exceed the limits on fields ({FIELD_NAMES_MAX} names, \
                  {FIELD_VALUES_MAX} values, {FIELD_DEPTH_MAX} levels), so some of their fields \

@@ -13,12 +13,12 @@ use super::analyzer::{Word, is_unspaced, stems, words};
 use super::fields::condition::Condition;
 use super::fields::{Kinds, Part, Record, Schema};
 use super::lexer::{Lexed, Token, lex};
+use super::warning::Warning;
 use crate::api::search::{Language, Syntax, TextQuery};
 use crate::limits::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 
 /// The query that matches every value.
 pub(super) const EVERYTHING: &str = "*";
-pub(super) const UNCLOSED: &str = "a quotation mark is not closed";
 
 /// A parsed query. Its words are folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ struct Parser {
     tokens: vec::IntoIter<Token>,
     /// Whether adjacent operands are joined by OR instead of AND.
     is_any: bool,
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 /// Operands that are joined by AND.
@@ -78,6 +78,16 @@ pub fn parse_with(
     language: Language,
     schema: Option<&Schema>,
 ) -> Result<(Query, Vec<String>), String> {
+    let (query, warnings) = parse_typed(query, language, schema)?;
+    Ok((query, warnings.iter().map(|warning| warning.text().to_owned()).collect()))
+}
+
+/// Like [`parse_with`], but the warnings keep their types.
+pub(super) fn parse_typed(
+    query: &TextQuery,
+    language: Language,
+    schema: Option<&Schema>,
+) -> Result<(Query, Vec<Warning>), String> {
     let text = query.text.as_str();
     if text.len() > QUERY_BYTES_MAX {
         return Err(format!("the query has {} bytes, the limit is {QUERY_BYTES_MAX}", text.len()));
@@ -91,7 +101,7 @@ pub fn parse_with(
         Syntax::All | Syntax::Any => {
             let lexed = lex(text, language, schema.unwrap_or(&Schema::new()))?;
             let unknown = lexed.unknown.iter().map(|name| unknown_field(name, schema.is_some()));
-            let unknown: Vec<String> = unknown.collect();
+            let unknown: Vec<Warning> = unknown.collect();
             let (is_any, absent) = (query.syntax == Syntax::Any, lexed.unknown.clone());
             match (Parser::read(lexed, is_any), schema) {
                 (Ok((parsed, warnings)), _) => (parsed, [warnings, unknown].concat()),
@@ -102,21 +112,29 @@ pub fn parse_with(
                     schema.extend(absent.iter().map(|name| (name.clone(), Kinds::default())));
                     Parser::read(lex(text, language, &schema)?, is_any)?
                 }
-                (Err(error), _) => return Err([&[error], &unknown[..]].concat().join("; ")),
+                (Err(error), _) => {
+                    let mut texts = vec![error.as_str()];
+                    texts.extend(unknown.iter().map(Warning::text));
+                    return Err(texts.join("; "));
+                }
             }
         }
     };
-    warnings.sort();
+    warnings.sort_by(|a, b| a.text().cmp(b.text()));
     warnings.dedup();
     parsed.map(|query| (query, warnings)).ok_or_else(|| "the query has no words".to_owned())
 }
 
 /// The warning about a condition that was not read as one.
-pub(super) fn unknown_field(name: &str, supports_fields: bool) -> String {
+pub(super) fn unknown_field(name: &str, supports_fields: bool) -> Warning {
     if supports_fields {
-        format!("no value has a field {name}, so `{name}:` was searched as words")
+        Warning::MissingField(format!(
+            "no value has a field {name}, so `{name}:` was searched as words"
+        ))
     } else {
-        format!("`{name}:` was searched as words; fields need `peerage cluster upgrade`")
+        Warning::Other(format!(
+            "`{name}:` was searched as words; fields need `peerage cluster upgrade`"
+        ))
     }
 }
 
@@ -125,9 +143,9 @@ pub(super) fn ends_word(character: char) -> bool {
 }
 
 /// Splits a text at the quotation mark that closes it.
-pub(super) fn quoted<'a>(text: &'a str, warnings: &mut Vec<String>) -> (&'a str, &'a str) {
+pub(super) fn quoted<'a>(text: &'a str, warnings: &mut Vec<Warning>) -> (&'a str, &'a str) {
     text.split_once('"').unwrap_or_else(|| {
-        warnings.push(UNCLOSED.to_owned());
+        warnings.push(Warning::UnclosedQuote);
         (text, "")
     })
 }
@@ -163,7 +181,7 @@ pub(super) fn prefix(text: &str) -> Option<Query> {
 
 impl Parser {
     /// The query of some tokens, and all warnings.
-    fn read(lexed: Lexed, is_any: bool) -> Result<(Option<Query>, Vec<String>), String> {
+    fn read(lexed: Lexed, is_any: bool) -> Result<(Option<Query>, Vec<Warning>), String> {
         let tokens: Vec<Token> = lexed.tokens.into_iter().map(|(token, _)| token).collect();
         let mut parser = Self { tokens: tokens.into_iter(), is_any, warnings: lexed.warnings };
         Ok((parser.group(0)?, parser.warnings))
@@ -226,7 +244,7 @@ impl Parser {
     }
 
     fn warn(&mut self, warning: &str) {
-        self.warnings.push(warning.to_owned());
+        self.warnings.push(Warning::Other(warning.to_owned()));
     }
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::fields::Schema;
 use super::lexer::{Token, lex};
 use super::query::unknown_field;
+use super::warning::Warning;
 use crate::api::search::Language;
 
 /// The query of a search by meaning.
@@ -13,7 +14,7 @@ pub(crate) struct Question {
     pub(crate) words: String,
     /// Its conditions as a query; empty if it has none.
     pub(crate) filter: String,
-    pub(crate) warnings: Vec<String>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// An operand or a group outside all brackets, with its NOT.
@@ -31,7 +32,7 @@ impl Question {
         let lexed = lex(text, language, schema)?;
         // Quotation marks mean nothing in a question.
         let mut warnings = lexed.warnings;
-        warnings.retain(|warning| warning != super::query::UNCLOSED);
+        warnings.retain(|warning| *warning != Warning::UnclosedQuote);
         warnings.extend(lexed.unknown.iter().map(|name| unknown_field(name, true)));
         let items = items(lexed.tokens);
         if !items.iter().any(|item| item.has_condition) {

@@ -143,6 +143,7 @@ impl<W: Write> Copier<'_, W> {
                         range.start
                     )));
                 }
+                Err(Stop::SnapshotFailed(why)) => return Err(with_advice(why)),
                 Err(Stop::Failed(failure)) => return Err(failure),
             }
         }
@@ -164,6 +165,7 @@ impl<W: Write> Copier<'_, W> {
             match read {
                 Ok(()) => return self.release(buckets, held),
                 Err(Stop::SnapshotLost) => reported = held.reported,
+                Err(Stop::SnapshotFailed(why)) => return Err(with_advice(why)),
                 Err(Stop::Failed(failure)) => return Err(failure),
             }
         }

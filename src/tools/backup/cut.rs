@@ -7,7 +7,7 @@ use std::time::Duration;
 use peerage_client::{Answer, Call};
 use peerage_core::wire::FeedBarrier;
 
-use super::snapshots::{Placement, Snapshots, Stop, with_advice};
+use super::snapshots::{Placement, Snapshots, Stop};
 use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
 use crate::tools::text;
@@ -63,7 +63,7 @@ impl Cut {
             self.snapshots.check_every(client, CHECK_INTERVAL)?;
             client.pause(PAUSE);
         }
-        Err(with_advice("transactions across partitions did not finish").into())
+        Err(Stop::SnapshotFailed("transactions across partitions did not finish".into()))
     }
 
     /// Whether no log has written a key of a bucket since the cut.

@@ -18,13 +18,14 @@ use crate::tools::text;
 /// The requests in one pipeline. Each may start an election.
 const PIPELINE_MAX: usize = 128;
 /// Ends the message about a snapshot that cannot be read.
-pub(super) const ADVICE: &str =
-    "; try again, or accept keys of different moments with --no-snapshot";
+const ADVICE: &str = "; try again, or accept keys of different moments with --no-snapshot";
 
 /// Why a range of partitions was not copied.
 pub(super) enum Stop {
     /// A leader has changed, so another attempt may succeed.
     SnapshotLost,
+    /// Why a snapshot cannot be made or read. A backup without snapshots may succeed.
+    SnapshotFailed(String),
     Failed(Failure),
 }
 
@@ -210,7 +211,7 @@ impl Snapshots {
             Ok(Attempt::Complete(found)) => Ok(found),
             Ok(Attempt::Interrupted) => Err(Stop::SnapshotLost),
             Err(damage @ Failure::Damaged(_)) => Err(damage.into()),
-            Err(why) => Err(with_advice(why).into()),
+            Err(why) => Err(Stop::SnapshotFailed(why.to_string())),
         }
     }
 
@@ -253,8 +254,8 @@ fn each_page(
 fn send(client: &mut Client, calls: &[Call]) -> Result<Vec<Answer>, Stop> {
     let mut answers = Vec::new();
     for calls in calls.chunks(PIPELINE_MAX) {
-        let found =
-            retry::all_unless(client, calls.to_vec(), &["bad_cursor"]).map_err(with_advice)?;
+        let found = retry::all_unless(client, calls.to_vec(), &["bad_cursor"])
+            .map_err(|why| Stop::SnapshotFailed(why.to_string()))?;
         answers.extend(found.ok_or(Stop::SnapshotLost)?);
     }
     Ok(answers)

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use peerage_client::{Answer, Call, Error, Kind, Reason, Refused};
+use peerage_core::api::Subcode;
 use peerage_core::config::Config;
 
 use super::failure::Failure;
@@ -161,9 +162,8 @@ fn next_step(code: &str) -> &'static str {
 
 /// The "nothing was applied" suffix, unless the call is a read or the message already says so.
 fn applied(kind: Kind, said: &str) -> &'static str {
-    let is_said = ["nothing was applied", "nothing was changed"].iter().any(|it| said.contains(it));
     match kind {
-        Kind::Write if !is_said => " Nothing was applied.",
+        Kind::Write if !Subcode::NothingApplied.is_in(said) => " Nothing was applied.",
         Kind::Write | Kind::Read => "",
     }
 }

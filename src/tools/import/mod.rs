@@ -31,7 +31,7 @@ use rustls::ClientConfig;
 use super::client::{Client, WriteLevel};
 use super::failure::Failure;
 use super::host::Host;
-use super::json_lines::{Column, Schema};
+use super::json_lines::{Column, Schema, missing_key};
 use super::pages;
 use super::parts::Part;
 use super::text::counted;
@@ -285,7 +285,7 @@ impl Import<'_> {
         read.map_err(|why| {
             Failure::Failed(format!("the import stopped: {why}\n  Stored {stored} before that."))
         })?;
-        let lacks_keys = tally.failures.values().all(|it| it.ends_with("missing key"));
+        let lacks_keys = tally.failures.values().all(|it| it.ends_with(&missing_key("key")));
         match unit {
             _ if tally.failed == 0 => Ok(()),
             Some(unit) if tally.stored == 0 && lacks_keys => Err(Failure::Failed(format!(

@@ -3,7 +3,7 @@
 
 use peerage_core::api::collection::{Kind, put_quoted};
 
-use crate::tools::json_lines::{Fields, Line, Record, Schema};
+use crate::tools::json_lines::{Fields, Line, Record, Schema, missing_key};
 use crate::tools::text;
 
 /// The key of a record that has no field `key`.
@@ -45,7 +45,7 @@ impl Parser<'_> {
         };
         let key_name = self.schema.names().0;
         let key = field(Some(key_name))?.filter(|key| !key.is_empty());
-        let key = key.ok_or_else(|| format!("missing {key_name}"))?;
+        let key = key.ok_or_else(|| missing_key(key_name))?;
         let value = match form {
             Form::Json => text::compact(text).into_bytes(),
             Form::Hash => {

@@ -28,6 +28,7 @@ use crate::api::search::Language;
 use crate::limits::FIELD_TEXT_BYTES_MAX;
 use crate::search::analyzer::truncated;
 use crate::search::query::{self, Leaf, Query};
+use crate::search::warning::Warning;
 
 /// A test of the values of a field. One value that passes is enough.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub(in crate::search) struct Reader<'a> {
     pub(in crate::search) field: &'a str,
     pub(in crate::search) kinds: Kinds,
     pub(in crate::search) language: Language,
-    pub(in crate::search) warnings: &'a mut Vec<String>,
+    pub(in crate::search) warnings: &'a mut Vec<Warning>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,14 +62,16 @@ impl Reader<'_> {
             format!("in the condition `{}:{written}`, {problem}", self.field)
         })?;
         if self.kinds == Kinds::default() {
-            self.warnings.push(format!("no value has a field {}", self.field));
+            self.warnings
+                .push(Warning::MissingField(format!("no value has a field {}", self.field)));
         } else if !self.can_match(&query) {
             let (field, written) = (self.field, &text[..text.len() - rest.len()]);
             let names = ["nested fields", "numbers", "dates", "text"];
             let held = Kind::ALL.into_iter().zip(names).filter(|&(kind, _)| self.kinds.has(kind));
             let held = held.map(|(_, name)| name).collect::<Vec<_>>().join(" and ");
-            self.warnings
-                .push(format!("`{field}:{written}` matches nothing, as {field} has only {held}"));
+            self.warnings.push(Warning::Other(format!(
+                "`{field}:{written}` matches nothing, as {field} has only {held}"
+            )));
         } else if !is_short_integer(&text[..text.len() - rest.len()]) {
             self.warn_of_text(&query);
         }
@@ -153,7 +156,10 @@ impl Reader<'_> {
             query::term(text, self.language)
         };
         if text.contains('*') {
-            self.warnings.push(format!("in `{}:{text}`, only a final * is a wildcard", self.field));
+            self.warnings.push(Warning::Other(format!(
+                "in `{}:{text}`, only a final * is a wildcard",
+                self.field
+            )));
         }
         // The words of 1,000 or ~5 must not match a number by its spelling.
         let words = words.filter(|_| self.kinds.has(Kind::Text));
@@ -260,7 +266,9 @@ impl Reader<'_> {
             }
         } else if let Query::Field(field, Condition::Within(span)) = query {
             let kind = Kind::of(&span.start);
-            self.warnings.extend(self.kinds.mixed_warning(field, kind, "are not compared"));
+            self.warnings.extend(
+                self.kinds.mixed_warning(field, kind, "are not compared").map(Warning::Other),
+            );
         }
     }
 

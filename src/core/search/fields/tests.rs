@@ -84,7 +84,7 @@ fn the_conditions_of_a_question_become_its_filter() {
     let question = ask("a (size:9 OR size:900) fast -city:* animal cty:x").unwrap();
     assert_eq!(question.words, "a fast animal cty:x");
     assert_eq!(question.filter, "(size:9 OR size:900) -city:*");
-    assert!(question.warnings[0].starts_with("no value has a field cty"));
+    assert!(question.warnings[0].text().starts_with("no value has a field cty"));
     for text in ["size:9 OR fox", "fox OR size:9", "(fox size:9) dog", "size:9"] {
         assert!(ask(text).is_err(), "{text}");
     }

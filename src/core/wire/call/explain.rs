@@ -4,7 +4,9 @@
 use super::Many;
 use crate::api::collection::{self, Kind};
 use crate::api::convergent::entries::is_merged;
-use crate::api::{Capability, Consistency, Explained, Fate, Op, Read, Reply, Request};
+use crate::api::{
+    Capability, Consistency, Explained, Fate, InternalReply, Op, Read, Reply, Request,
+};
 use crate::causality::{ActorExt, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
@@ -46,7 +48,8 @@ impl FollowUp {
             return Err(reply);
         }
         // The key has its place among the replies even if it is not read.
-        let mut replies = vec![Some(*reply), key.is_none().then_some(Reply::Count(0))];
+        let skipped = key.is_none().then_some(Reply::Internal(InternalReply::Ack));
+        let mut replies = vec![Some(*reply), skipped];
         replies.extend(ledger.is_some().then_some(None));
         let sent = if key.is_some() { 1 } else { 2 };
         let get = |key| Request { level: Consistency::One, ..Request::new(Op::Get { key }) };

@@ -26,7 +26,7 @@ use peerage_core::api::Capability;
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
 use super::output::{cannot_write, json};
-use super::snapshots::{ADVICE, Stop};
+use super::snapshots::Stop;
 use super::status::{self, Status};
 use super::verify::Header;
 use crate::tools::client::Client;
@@ -174,7 +174,8 @@ impl ContinuousBackup<'_> {
                     String::from("a partition has no majority, or leaders or buckets keep changing")
                 }
                 Err(Stop::Failed(why @ Failure::Usage(_))) => return Err(why),
-                Err(Stop::Failed(why)) => why.to_string().replace(ADVICE, ""),
+                Err(Stop::Failed(why)) => why.to_string(),
+                Err(Stop::SnapshotFailed(why)) => why,
             };
             let why = why.trim_end_matches('.');
             if self.once || capture.recorder.is_broken {

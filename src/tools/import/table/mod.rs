@@ -13,7 +13,7 @@ use peerage_core::api::collection::{Kind, KindExt};
 use super::input::{Input, Meter};
 use super::record;
 use super::source::{Entry, Source};
-use crate::tools::json_lines::{Line, Record, TYPE_COLUMN, Values};
+use crate::tools::json_lines::{Line, Record, TYPE_COLUMN, Values, missing_key};
 use crate::tools::parts::Part;
 use crate::tools::spreadsheet;
 use crate::tools::text::{self, counted};
@@ -130,7 +130,7 @@ impl Table {
         let key = cells
             .get(layout.key)
             .filter(|key| self.is_own || !key.is_empty())
-            .ok_or("missing key")?;
+            .ok_or_else(|| missing_key("key"))?;
         if let Some(form) = layout.form {
             let record = Record { key: key.as_bytes().into(), value: self.whole(cells)? };
             let line = Line::checked(record, optional(layout.ttl), optional(layout.bucket))?;
