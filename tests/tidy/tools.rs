@@ -20,7 +20,9 @@ fn impurities(file: &File) -> Vec<String> {
     let mut found: Vec<String> = words.map(String::from).collect();
     for (root, names) in FORBIDDEN_PATHS {
         let paths = paths_after(&file.shipped, root).into_iter();
-        found.extend(paths.filter(|path| names.contains(&path.split("::").next().unwrap())));
+        found.extend(
+            paths.filter(|path| names.contains(&path.split("::").next().unwrap_or_default())),
+        );
     }
     found.iter().map(|name| format!("{} names {name}", file.path)).collect()
 }

@@ -54,7 +54,7 @@ pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     pub(crate) fn start(command: &mut Command) -> Self {
-        Self(command.spawn().unwrap())
+        Self(command.spawn().expect("the program can be started"))
     }
 }
 

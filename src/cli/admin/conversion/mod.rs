@@ -116,11 +116,8 @@ pub(super) fn convert(
     consent: Consent,
 ) -> Result<(), Failure> {
     let (client, mut moves) = (&mut connect(flags)?, Vec::new());
-    if client
-        .call(&Call::read("STATUS"))?
-        .number("feature_level")
-        .is_none_or(|level| !Capability::BucketConversion.exists_at(level))
-    {
+    let level = client.call(&Call::read("STATUS"))?.number("feature_level");
+    if level.is_none_or(|level| !Capability::BucketConversion.exists_at(level)) {
         let text = "a conversion needs `peerage cluster upgrade` first; nothing was changed";
         return Err(Failure::Failed(text.to_owned()));
     }

@@ -245,7 +245,7 @@ impl Features {
         }
         match message {
             Message::Forward { call, partition, request } => {
-                self.on_forward(cx, from, call, partition, request);
+                Self::on_forward(cx, from, call, partition, request);
             }
             Message::Broadcast { call, request, .. } => self.on_broadcast(cx, from, call, &request),
             Message::Replicate { .. } => serve::on_replicate(cx, from, message),

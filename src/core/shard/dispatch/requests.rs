@@ -127,7 +127,6 @@ impl Features {
     /// Coordinates a write that another shard forwarded to this replica.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is released and never grows")]
     pub(crate) fn on_forward(
-        &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
         call: CallId,

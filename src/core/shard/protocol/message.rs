@@ -568,7 +568,7 @@ impl Message {
     pub fn set_left_ms(&mut self, left: u32) {
         match self {
             Self::Forward { request, .. } | Self::Broadcast { request, .. } => {
-                request.left_ms = left
+                request.left_ms = left;
             }
             Self::Settled(message) => message.set_left_ms(left),
             Self::Chunks(request) => request.left_ms = left,

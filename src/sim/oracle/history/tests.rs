@@ -351,6 +351,6 @@ fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
     history.put(&key, &Object { entries: vec![winner, loser], ..Object::default() });
     for (unix_ms, is_counted) in [(99, false), (100, true)] {
         history.note_time(unix_ms);
-        assert_eq!(history.exemptions().map(|it| it.1), [is_counted, false, false]);
+        assert_eq!(history.exemptions().map(|it| it.1), [is_counted, false, false, false]);
     }
 }

@@ -118,7 +118,7 @@ impl<'a> Keeper<'a> {
             match read_chain(host, self.folder, &[full], &mut |_| Ok(())) {
                 Ok(()) => return Some(full.number),
                 Err(why) => {
-                    host.note(&format!("backup: warning: {why}; the older backups are kept"))
+                    host.note(&format!("backup: warning: {why}; the older backups are kept"));
                 }
             }
         }

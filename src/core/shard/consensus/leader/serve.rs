@@ -247,7 +247,7 @@ impl Leader {
         match &entry {
             Some(_) if matches!(check, Check::Majority(_)) => {}
             Some(entry) if round.needs_guard => {
-                self.guard_entry(env, replica, &mut round, &**entry, basis.as_deref());
+                self.guard_entry(env, replica, &mut round, entry, basis.as_deref());
             }
             None if pauses => {}
             Some(_) | None => guard::end(env, &mut round, &check),

@@ -454,7 +454,9 @@ impl Replica {
             Body::Guarded(number, abridged) => self.on_abridged(env, from, *abridged, Some(number)),
             Body::GuardEnded(id) => env.end_guard(id),
             Body::NeedsValues => {
-                leader.iter_mut().for_each(|leader| leader.on_needs_values(from, at));
+                if let Some(leader) = leader {
+                    leader.on_needs_values(from, at);
+                }
             }
             Body::Verdict { ballot, serial, agrees } => {
                 if let Some(leader) = leader {

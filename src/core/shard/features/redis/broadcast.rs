@@ -133,7 +133,9 @@ impl Total {
         match (&mut *self, answer) {
             (Self::Sum(sum), Value::Integer(more)) => *sum = sum.saturating_add(more),
             (Self::Names(..), Value::Set(names)) => {
-                names.into_iter().for_each(|name| self.add(name));
+                for name in names {
+                    self.add(name);
+                }
             }
             (Self::Names(names, bytes), Value::Bulk(name)) => {
                 *bytes += if names.insert(name) { size } else { 0 };
