@@ -146,7 +146,7 @@ fn calm_scenarios_refuse_nothing() {
 
 #[test]
 fn a_seed_always_gives_the_same_trace() {
-    for seed in [3, 14].into_iter().take(scaled(1, 2)) {
+    for seed in scaled(vec![1], vec![3, 14]) {
         let (one, other) =
             (sim::run(Scenario::random(seed), false), sim::run(Scenario::random(seed), false));
         assert_same(&one, &other);
@@ -156,17 +156,17 @@ fn a_seed_always_gives_the_same_trace() {
 /// Separate processes have different memory addresses and hash seeds, which must not affect a run.
 #[test]
 fn a_seed_gives_the_same_trace_in_every_process() {
-    let count: u64 = scaled(1, 2);
+    let (first, count): (u64, u64) = scaled((1, 1), (3, 2));
     let process = || {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_peerage"));
-        command.args(["sim", "run", "--from", "3", "--jobs", "1", "--hashes"]);
-        command.args(["--seeds", &count.to_string()]);
+        command.args(["sim", "run", "--jobs", "1", "--hashes"]);
+        command.args(["--from", &first.to_string(), "--seeds", &count.to_string()]);
         command.stderr(std::process::Stdio::null()).stdout(std::process::Stdio::piped());
         command.spawn().expect("the binary starts")
     };
     let processes = [process(), process()];
     let line = |seed| format!("{seed} {:032x}\n", run(Scenario::random(seed)).trace.hash());
-    let here: Vec<String> = (3..3 + count).map(line).collect();
+    let here: Vec<String> = (first..first + count).map(line).collect();
     for process in processes {
         let output = process.wait_with_output().expect("the run ends");
         assert_eq!(String::from_utf8_lossy(&output.stdout), here.concat());
@@ -175,7 +175,7 @@ fn a_seed_gives_the_same_trace_in_every_process() {
 
 #[test]
 fn a_recorded_run_replays() {
-    for seed in [3, 14].into_iter().take(scaled(1, 2)) {
+    for seed in scaled(vec![1], vec![3, 14]) {
         let drawn = run(Scenario::random(seed));
         let again = run(drawn.to_scenario());
         assert_same(&drawn, &again);

@@ -1,4 +1,4 @@
-//! Damaged and rare RDB files. Others are compared with Redis in `tests/operations/migration`.
+//! Damaged and rare RDB files. Others are compared with Redis in `tests/migration`.
 
 use std::io::{self, BufReader, Cursor, Read};
 
