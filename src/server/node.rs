@@ -308,12 +308,18 @@ impl Node {
         self.spawn("index", move |shared| search::run(shared, &folder, model_dir))
     }
 
-    fn start_control(&mut self, cluster: Cluster, sockets: Sockets) -> Result<(), StartError> {
+    fn start_control(
+        &mut self,
+        cluster: Cluster,
+        sockets: Sockets,
+        may_be_stray: bool,
+    ) -> Result<(), StartError> {
         let (started, starting) = mpsc::channel();
         let (tell, announced) = mpsc::channel();
         let plane = control::ControlArguments {
             cluster,
             sockets,
+            may_be_stray,
             seed: random()?,
             started,
             announced: tell,
@@ -374,7 +380,10 @@ pub impl Node {
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
         let mut cluster = cluster.with_options(extras.cluster.clone());
         let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
-        cluster.set_empty(clocks.all(PartitionClock::is_empty));
+        let is_empty = clocks.all(PartitionClock::is_empty);
+        cluster.set_empty(is_empty);
+        let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
+        let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;
         for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             cluster.set_seed_addresses(name, Vec::new());
         }
@@ -398,7 +407,7 @@ pub impl Node {
         node.start_wal(wal)?;
         node.start_shards(recovered, extras)?;
         node.start_index(extras)?;
-        node.start_control(cluster, addresses.sockets)?;
+        node.start_control(cluster, addresses.sockets, may_be_stray)?;
         if let Some(http) = &node.http {
             http.attach(Arc::clone(&node.shared));
         }

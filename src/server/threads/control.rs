@@ -53,7 +53,10 @@ const BACKLOG: u32 = 1_024;
 /// The initial redial backoff in milliseconds; it doubles up to the maximum.
 const REDIAL_MS_MIN: u64 = 50;
 /// Longest wait between two dials of an address, in milliseconds.
-const REDIAL_MS_MAX: u64 = 500;
+const REDIAL_MS_MAX: u64 = 200;
+/// How long a possible stray keeps its clients in the backlog. Members that miss it call within
+/// the longest wait and its jitter, and two handshakes follow.
+const STRAY_WAIT: Duration = Duration::from_millis(2 * REDIAL_MS_MAX);
 /// Pause after a failed accept, in milliseconds: the usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE_MS: u64 = 100;
 
@@ -131,6 +134,8 @@ pub(crate) struct Control {
 pub(crate) struct ControlArguments {
     pub(crate) cluster: Cluster,
     pub(crate) sockets: Sockets,
+    /// Whether the node could be a member that was started without its data and seeds.
+    pub(crate) may_be_stray: bool,
     /// Seed of the jitter between dials.
     pub(crate) seed: u64,
     /// Receives once whether the node started listening.
@@ -141,7 +146,7 @@ pub(crate) struct ControlArguments {
 
 /// Runs the control plane until the node ends. Blocks.
 pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<()> {
-    let ControlArguments { cluster, sockets, seed, started, announced } = plane;
+    let ControlArguments { cluster, sockets, may_be_stray, seed, started, announced } = plane;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let control = Rc::new(Control {
         shared: Arc::clone(shared),
@@ -171,17 +176,11 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the control plane", read_mail(Rc::clone(&control)));
         panic::spawn(shared, "the control plane", run_timers(Rc::clone(&control)));
         wait_for_epoch_if_alone(shared).await;
-        let _ = started.send(Ok(()));
         panic::spawn(shared, "pausing", super::pause::obey(Arc::clone(shared)));
         panic::spawn(shared, "the warning task", warn_each_minute(Arc::clone(shared)));
         panic::spawn(shared, "the health watch", health::watch(Arc::clone(shared)));
         panic::spawn(shared, "the room report", crate::room::watch(Rc::clone(&control)));
         panic::spawn(shared, "the usage report", usage::serve(Arc::clone(shared)));
-        let last_id = Rc::default();
-        for listener in clients {
-            let accepting = accept_clients(Arc::clone(shared), listener, Rc::clone(&last_id));
-            panic::spawn(shared, "a client listener", accepting);
-        }
         panic::spawn(shared, "the advertisements", advertisements::announce(Arc::clone(shared)));
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
         panic::spawn(shared, "the publications", publications::announce(Arc::clone(shared)));
@@ -193,6 +192,15 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         }
         panic::spawn(shared, "the seeds", seeds::find_client_ports(Rc::clone(&control)));
         panic::spawn(shared, "the peer listener", accept_peers(control, peers));
+        if may_be_stray {
+            sleep(STRAY_WAIT).await;
+        }
+        let _ = started.send(Ok(()));
+        let last_id = Rc::default();
+        for listener in clients {
+            let accepting = accept_clients(Arc::clone(shared), listener, Rc::clone(&last_id));
+            panic::spawn(shared, "a client listener", accepting);
+        }
         shared.stage_reached(Stage::Ended).await;
     });
     // A lookup that hangs must not hold up the end.
