@@ -4,7 +4,8 @@
 //! A failure makes the node unready, unless a load balancer would do harm by avoiding the node. So
 //! it stays ready while replicas are full, because it serves the deletes that make room. It also
 //! does if a failure concerns only one bucket's own level, a conversion of another bucket than
-//! `default`, or the logs in a cluster whose default level is `local`.
+//! `default`, or the logs in a cluster whose default level is `local`. If the default level is
+//! `available`, the node is ready while it serves that level.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +66,9 @@ impl Failure {
         };
         let forecast = Forecast::new(view, layout, &has);
         let mut known = Evidence { view, layout, gauges, conditions: &conditions, forecast };
-        let general = [known.node(), known.majorities(), known.logs(), known.clock()];
+        let is_available = known.serves_available();
+        let general =
+            [known.node(), known.majorities(is_available), known.logs(is_available), known.clock()];
         let of_buckets = layout.buckets.by_name().into_keys().map(|name| known.bucket(&name));
         general.into_iter().chain(of_buckets).flatten().min_by_key(|it| !it.is_unready)
     }
@@ -91,17 +94,29 @@ impl Evidence<'_> {
         is_stuck.then(|| Failure::of_node("a shard of this node is stuck"))
     }
 
-    fn majorities(&self) -> Option<Failure> {
+    fn default_level(&self) -> Consistency {
+        self.layout.buckets.policy_in_effect(BucketId::default()).consistency()
+    }
+
+    /// Whether the default bucket does without majorities, and every key of it can be served.
+    fn serves_available(&mut self) -> bool {
+        self.default_level() == Consistency::Available
+            && self.forecast.of_bucket(BucketId::default()).is_none()
+    }
+
+    fn majorities(&self, is_available: bool) -> Option<Failure> {
         let shortage = self.forecast.of_majorities()?;
         let requests = match (lacks_room(shortage), shortage.is_local) {
+            (true, _) if is_available => "quorum writes of new values",
             (true, _) => "writes of new values",
             (false, true) => "requests at level local",
             (false, false) => QUORUM_REQUESTS,
         };
-        Some(Failure::new(requests, &self.describe(shortage), !lacks_room(shortage)))
+        let is_unready = !lacks_room(shortage) && !is_available;
+        Some(Failure::new(requests, &self.describe(shortage), is_unready))
     }
 
-    fn logs(&self) -> Option<Failure> {
+    fn logs(&self, is_available: bool) -> Option<Failure> {
         let is_masterless = self.layout.mode() == Mode::Masterless;
         // Only the holders of the data get heartbeats from the primary.
         let hears_primary =
@@ -109,7 +124,7 @@ impl Evidence<'_> {
         if hears_primary && self.gauges.replication().is_none_or(|it| it.primary.is_none()) {
             return Some(Failure::of_node("there is no primary"));
         }
-        let level = self.layout.buckets.policy_in_effect(BucketId::default()).consistency();
+        let level = self.default_level();
         let is_local = self.layout.has_sites() && level == Consistency::Local && is_masterless;
         let (reason, is_unready) = match self.forecast.of_logs() {
             // A site is meant to go on while it is cut off. `outages.rs` reports that.
@@ -121,7 +136,7 @@ impl Evidence<'_> {
             ),
             None => return None,
         };
-        Some(Failure::new(LOG_COMMANDS, &reason, is_unready && !is_local))
+        Some(Failure::new(LOG_COMMANDS, &reason, is_unready && !is_local && !is_available))
     }
 
     /// A coordinator hides expired values by its own clock, whichever replicas have answered.
