@@ -44,6 +44,28 @@ fn a_member_without_its_directory_fails_every_health_check_and_takes_no_data() {
 }
 
 #[test]
+fn former_peers_can_reach_a_stray_before_the_first_client_does() {
+    let mut nodes = Node::cluster(2, &SMALL);
+    nodes[0].kill();
+    // A busy machine can delay the peer's call, so three refusals in a row may take some starts.
+    let mut refusals = 0;
+    let has_refused = (0..15).any(|_| {
+        let mut stray = Node::new("unnamed");
+        stray.cluster_port = nodes[0].cluster_port;
+        stray.options(&SMALL);
+        stray.start();
+        let mut client = wait_for("the port", || TcpStream::connect(stray.addr()).ok());
+        client.write_all(b"SET k v\r\n").unwrap();
+        let mut kind = [0];
+        client.read_exact(&mut kind).unwrap();
+        stray.kill();
+        refusals = if &kind == b"-" { refusals + 1 } else { 0 };
+        refusals == 3
+    });
+    assert!(has_refused);
+}
+
+#[test]
 fn a_node_with_data_whose_seed_is_in_another_cluster_keeps_it_and_says_so() {
     let mut nodes = Node::several(2);
     for node in &mut nodes {

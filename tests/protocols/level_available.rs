@@ -35,6 +35,8 @@ fn one_replica_serves_available_requests_and_says_that_they_are_degraded() {
         response.contains("peerage-degraded: true") && response.ends_with("milk"),
         "{response}"
     );
+    assert!(http_get(http_port, "/health/ready").contains(" 200 OK"));
+    assert!(http_get(http_port, "/health/ready?strict=true").contains(" 503 "));
     let metrics = http_get(http_port, "/metrics");
     let count = metrics.lines().find_map(|it| it.strip_prefix("peerage_degraded_requests_total "));
     assert!(count.unwrap().parse::<f64>().unwrap() >= 10.0, "{count:?}");

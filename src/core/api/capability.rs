@@ -183,6 +183,8 @@ pub enum Capability {
 
     /// A bucket may have the consistency level `available`.
     AvailableBuckets,
+    /// A member reports which replicas lack writes from an outage.
+    LaggingReplicas,
 }
 
 impl Capability {
@@ -273,7 +275,7 @@ impl Capability {
             | Self::HandoverSkipsFullOwners
             | Self::ClaimedEvents
             | Self::PortAdvertisements => 5,
-            Self::AvailableBuckets => 6,
+            Self::AvailableBuckets | Self::LaggingReplicas => 6,
         }
     }
 

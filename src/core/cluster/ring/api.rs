@@ -231,4 +231,7 @@ pub struct MemberStatus {
     /// The member's site.
     #[serde(default)]
     pub site: String,
+    /// Whether it is receiving writes from an outage, even one that it served through.
+    #[serde(skip)]
+    pub(crate) is_being_repaired: bool,
 }

@@ -127,7 +127,7 @@ pub use api::{
 pub(super) use driver::{Driver, NextLink};
 pub use replace::JoinOptions;
 pub(super) use replace::join_request;
-pub(crate) use report::Obstacle;
+pub(crate) use report::{Lag, Obstacle};
 pub use report::{Report, ShardReport};
 pub use room::{Footprint, Room};
 pub use site_commands::LayoutAdviceExt;

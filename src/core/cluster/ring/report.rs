@@ -3,13 +3,16 @@
 //! Shards report to their control plane once the puts behind a report are durable. The control
 //! plane adds the reports of all its shards up and spreads the sum by gossip.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::Room;
 use crate::api::Capability;
+use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
-use crate::limits::PARTITIONS_MAX;
+use crate::limits::{NODES_MAX, PARTITIONS_MAX};
 
 /// A member's progress, as gossip carries it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,9 +31,21 @@ pub struct Report {
     rebuilding: Vec<u8>,
     /// Sent from feature level 5 on.
     pub(in crate::cluster) room: Option<Room>,
+    /// The members that lack writes of a partition of this one, which may be among them.
+    pub(super) lagging: BTreeMap<NodeId, Lag>,
 }
 
-/// The encoding of a report. Its fields are frozen, so the room travels with the obstacle.
+/// The state of a member that has missed writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Lag {
+    Repairing,
+    /// It has no room for them.
+    Full,
+    /// Nothing is known until it answers. This is not sent, since others may well reach it.
+    Unreachable,
+}
+
+/// The encoding of a report. Its fields are frozen, so later ones travel with the obstacle.
 #[derive(Serialize, Deserialize)]
 struct ReportForm {
     epoch: u32,
@@ -48,6 +63,7 @@ enum ObstacleForm {
     MemoryFull,
     Behind,
     WithRoom(Obstacle, Room),
+    WithLagging(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>),
 }
 
 /// What keeps a member from doing its part in a ring change or in its logs. The first two variants
@@ -75,6 +91,7 @@ pub struct ShardReport {
     pub(crate) obstacle: Obstacle,
     pub(crate) leftover: u16,
     pub(crate) rebuilding: Vec<PartitionId>,
+    pub(crate) lagging: BTreeMap<NodeId, Lag>,
 }
 
 impl Report {
@@ -94,6 +111,7 @@ impl Report {
                 sum.obstacle = shard.obstacle;
             }
             sum.leftover += shard.leftover;
+            sum.lagging.extend(&shard.lagging);
             for id in &shard.rebuilding {
                 let byte = usize::from(id.0 / 8);
                 sum.rebuilding.resize(sum.rebuilding.len().max(byte + 1), 0);
@@ -129,7 +147,11 @@ impl Report {
             Obstacle::DiskFull | Obstacle::MemoryFull => layout.supports(Capability::HealthReports),
             Obstacle::Behind => layout.supports(Capability::LagReports),
         };
+        let mut lagging = self.lagging.clone();
+        let may_send = layout.supports(Capability::LaggingReplicas);
+        lagging.retain(|_, lag| may_send && *lag != Lag::Unreachable);
         Self {
+            lagging,
             obstacle: if is_known { self.obstacle } else { Obstacle::None },
             room: self.room.filter(|_| layout.supports(Capability::RoomReports)),
             ..self.clone()
@@ -147,18 +169,21 @@ impl Report {
 
     /// The approximate size of the encoded report.
     pub(in crate::cluster) fn bytes(&self) -> usize {
-        16 + self.rebuilding.len() + self.room.map_or(0, |_| size_of::<Room>())
+        let lagging = self.lagging.len() * size_of::<(NodeId, Lag)>();
+        16 + self.rebuilding.len() + lagging + self.room.map_or(0, |_| size_of::<Room>())
     }
 
     /// Whether a report from another node can be true.
     pub(in crate::cluster) fn is_valid(&self) -> bool {
-        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
+        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8) && self.lagging.len() <= NODES_MAX
     }
 }
 
 impl From<Report> for ReportForm {
-    fn from(Report { epoch, pending, obstacle, leftover, rebuilding, room }: Report) -> Self {
+    fn from(report: Report) -> Self {
+        let Report { epoch, pending, obstacle, leftover, rebuilding, room, lagging } = report;
         let obstacle = match (obstacle, room) {
+            _ if !lagging.is_empty() => ObstacleForm::WithLagging(obstacle, room, lagging),
             (_, Some(room)) => ObstacleForm::WithRoom(obstacle, room),
             (Obstacle::None, None) => ObstacleForm::None,
             (Obstacle::HoldsHints, None) => ObstacleForm::HoldsHints,
@@ -172,7 +197,12 @@ impl From<Report> for ReportForm {
 
 impl From<ReportForm> for Report {
     fn from(ReportForm { epoch, pending, obstacle, leftover, rebuilding }: ReportForm) -> Self {
+        let mut lagging = BTreeMap::new();
         let (obstacle, room) = match obstacle {
+            ObstacleForm::WithLagging(obstacle, room, members) => {
+                lagging = members;
+                (obstacle, room)
+            }
             ObstacleForm::WithRoom(obstacle, room) => (obstacle, Some(room)),
             ObstacleForm::None => (Obstacle::None, None),
             ObstacleForm::HoldsHints => (Obstacle::HoldsHints, None),
@@ -180,14 +210,13 @@ impl From<ReportForm> for Report {
             ObstacleForm::MemoryFull => (Obstacle::MemoryFull, None),
             ObstacleForm::Behind => (Obstacle::Behind, None),
         };
-        Self { epoch, pending, obstacle, leftover, rebuilding, room }
+        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::NodeId;
     use crate::cluster::{ClusterId, Role};
 
     #[test]
@@ -211,6 +240,7 @@ mod tests {
                 leftover: 4,
                 rebuilding: vec![5],
                 room: Some(Room::default()),
+                lagging: [(NodeId([2; 16]), Lag::Repairing)].into(),
             };
             let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
             let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();

@@ -31,7 +31,7 @@ impl RingView<'_> {
             |report: &Report| report.epoch == layout.ring_epoch() && report.rebuilding() == 0;
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
-            && !members.iter().any(|member| member.is_catching_up);
+            && !members.iter().any(|member| member.is_catching_up || member.is_being_repaired);
         let owners = members.iter().filter(|member| member.partitions > 0).count();
         let mut not_serving = BTreeSet::new();
         for id in layout.partition_ids() {
@@ -80,6 +80,7 @@ impl RingView<'_> {
             partitions: u16::try_from(layout.owned_by(node)).unwrap_or(u16::MAX),
             rebuilding: report.map_or(0, Report::rebuilding),
             is_catching_up: self.is_catching_up(layout, node),
+            is_being_repaired: self.is_being_repaired(layout, node),
             leftover: report.map_or(0, |report| report.leftover),
         }
     }

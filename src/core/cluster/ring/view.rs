@@ -1,7 +1,7 @@
 //! What this node knows of the members, as far as ring changes depend on it.
 
-use super::Report;
 use super::room::Room;
+use super::{Lag, Report};
 use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::membership::failure::detector::FailureDetector;
@@ -70,6 +70,17 @@ impl<'a> RingView<'a> {
             || is_behind && self.cx.is_up(node)
     }
 
+    /// What a reachable `witness` reports of the writes that `node` lacks.
+    fn lag(&self, witness: NodeId, node: NodeId) -> Option<Lag> {
+        self.report_of(witness).filter(|_| self.cx.is_up(witness))?.lagging.get(&node).copied()
+    }
+
+    /// Whether a reachable member lacks writes that it has room for.
+    pub(super) fn is_being_repaired(&self, layout: &Layout, node: NodeId) -> bool {
+        let mut lags = layout.roles.keys().filter_map(|&witness| self.lag(witness, node));
+        self.cx.is_up(node) && lags.any(|lag| lag != Lag::Full)
+    }
+
     /// Those of a partition's `replicas` that count as copies. If all that serve are catching up,
     /// they count as one, because a report does not say which partitions are behind.
     pub(super) fn copies(
@@ -80,7 +91,9 @@ impl<'a> RingView<'a> {
     ) -> Vec<NodeId> {
         let mut copies: Vec<NodeId> = replicas.filter(|&node| self.is_serving(node, id)).collect();
         let first = copies.first().copied();
-        copies.retain(|&node| !self.is_catching_up(layout, node));
+        let witnesses = layout.replica_set(id);
+        let lags = |node| witnesses.iter().any(|&witness| self.lag(witness, node).is_some());
+        copies.retain(|&node| !self.is_catching_up(layout, node) && !lags(node));
         if copies.is_empty() {
             copies.extend(first);
         }

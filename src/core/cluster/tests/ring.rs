@@ -207,6 +207,24 @@ fn a_restarted_member_is_no_copy_until_it_reports_that_it_has_caught_up() {
 }
 
 #[test]
+fn a_member_that_another_finds_lagging_is_no_copy() {
+    use crate::cluster::ring::Lag;
+    let mut world = bootstrapped(3);
+    settle(&mut world);
+    let mut member = None;
+    world.update(1, |cluster| member = Some(cluster.cx.me));
+    for (lag, expected) in
+        [(Lag::Repairing, (2, false)), (Lag::Full, (2, true)), (Lag::Unreachable, (3, true))]
+    {
+        let report = ShardReport { lagging: [(member.unwrap(), lag)].into(), ..Default::default() };
+        world.update(2, |cluster| cluster.on_shard_report(report));
+        world.run_ms(3_000);
+        let status = status(&mut world, 0);
+        assert_eq!((status.copies, status.is_settled), expected, "{lag:?}");
+    }
+}
+
+#[test]
 fn a_node_without_auto_join_waits_for_add_and_again_after_cancel() {
     let mut world = bootstrapped(3);
     let node = join(&mut world, 3, false);

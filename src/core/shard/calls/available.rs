@@ -98,6 +98,9 @@ impl Context<'_> {
                 // A majority of one set of a ring change would take a delete to the log.
                 *number = Some(byte(usable.min(majority.size() - 1))).filter(|&count| count > 1);
                 attempts.second.take_if(|_| number.is_none());
+            } else if !is_write && !majority.is_met(|node| !self.is_full(node)) {
+                // Full replicas alone are a majority, and lack the writes that the others took.
+                request.r = Some(byte(usable));
             }
             if is_write
                 && usable < place.replica_set.len()
@@ -159,10 +162,11 @@ impl Context<'_> {
     /// Whether a replica is expected to answer. A write that one fails to store is unknown and gets
     /// no second attempt, so for writes the reports of hung and full nodes count too.
     fn can_serve(&self, node: NodeId, op: &Op) -> bool {
-        let is_full =
-            self.view.full.contains(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues);
-        let can_store =
-            if is_full { matches!(op, Op::Delete { .. }) } else { !self.view.sick.contains(&node) };
+        let can_store = if self.is_full(node) {
+            matches!(op, Op::Delete { .. })
+        } else {
+            !self.view.sick.contains(&node)
+        };
         self.view.reaches(node) && (can_store || !op.is_write())
     }
 

@@ -11,7 +11,7 @@
 
 use super::context::Context;
 use crate::api::{Cause, Fault, FaultReason};
-use crate::causality::ActorExt;
+use crate::causality::{ActorExt, NodeId};
 use crate::cluster::RollbackStatus;
 use crate::hash::PartitionId;
 use crate::limits::{BATCHES_BYTES_MAX, LOG_DISK_STALL_MS, UNDURABLE_BYTES_MAX};
@@ -60,6 +60,11 @@ impl Context<'_> {
     #[inline]
     pub(crate) fn may(&self, duty: Duty) -> bool {
         self.obstacle(duty).is_none()
+    }
+
+    /// Whether a member, which may be this node, is known to have no room for new values.
+    pub(crate) fn is_full(&self, node: NodeId) -> bool {
+        self.view.full.contains(&node) || self.view.is_me(node) && !self.may(Duty::StoreValues)
     }
 
     /// The condition of the node that forbids `duty`, if any.

@@ -1,8 +1,11 @@
 //! A shard reports the lag that exists, and that it is behind until it has what it missed.
 
-use super::harness::world::{Faults, World, put};
+use std::collections::BTreeMap;
+
+use super::harness::world::{Faults, World, node_id, put};
 use crate::api::{Consistency, Request, WriteContext};
-use crate::cluster::ring::Obstacle;
+use crate::causality::NodeId;
+use crate::cluster::ring::{Lag, Obstacle};
 use crate::hash::Key;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -70,4 +73,53 @@ fn a_returned_replica_is_behind_until_it_has_what_it_missed_while_writes_go_on()
         let lacking = keys.iter().filter(|key| world.table(away, key).holds(key).is_void()).count();
         assert_eq!(lacking, 0, "{count} nodes, restart: {restarts}");
     }
+}
+
+/// Updates `lagging` from the newest report of a node.
+fn read_report(world: &mut World, node: usize, lagging: &mut BTreeMap<NodeId, Lag>) {
+    if let Some((_, report)) = world.nodes[node].units[0].shard.take_report() {
+        *lagging = report.lagging;
+    }
+}
+
+#[test]
+fn the_larger_side_of_a_split_lags_until_it_has_the_writes_of_the_smaller() {
+    for witness in [0, 1] {
+        let mut world = World::new(7, 3, 1, 3, 1, CALM);
+        world.run();
+        world.cut.extend([(0, 1), (0, 2)]);
+        world.publish();
+        let keys: Vec<Key> = (0..100).map(|number| Key::plain(format!("k{number}"))).collect();
+        for key in &keys {
+            write(&mut world, key, Consistency::One);
+        }
+        run_ms(&mut world, 200);
+        world.cut.clear();
+        world.publish();
+        let mut lagging = BTreeMap::new();
+        let has_ended = (0..300).any(|_| {
+            run_ms(&mut world, 100);
+            write(&mut world, &Key::plain("busy"), Consistency::One);
+            read_report(&mut world, witness, &mut lagging);
+            lagging.is_empty()
+        });
+        assert!(has_ended, "{lagging:?}");
+        assert!(keys.iter().all(|key| !world.table(1, key).holds(key).is_void()));
+    }
+}
+
+#[test]
+fn a_full_replica_lags_from_the_first_write_that_it_misses_until_it_has_room() {
+    let (mut world, key) = (World::new(7, 3, 1, 3, 1, CALM), Key::plain("k"));
+    let mut lagging = BTreeMap::new();
+    world.run();
+    world.table(1, &key).full = true;
+    write(&mut world, &key, Consistency::One);
+    run_ms(&mut world, 10_000);
+    read_report(&mut world, 1, &mut lagging);
+    assert_eq!(lagging, [(node_id(1), Lag::Full)].into());
+    world.table(1, &key).full = false;
+    run_ms(&mut world, 10_000);
+    read_report(&mut world, 1, &mut lagging);
+    assert!(lagging.is_empty(), "{lagging:?}");
 }

@@ -251,7 +251,7 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
                 "ring": member.state,
                 "voter": member.is_voter,
                 "rebuilding": member.rebuilding,
-                "catching_up": member.is_catching_up,
+                "catching_up": member.is_catching_up || member.is_being_repaired,
                 "leftover": member.leftover,
             });
             extend(shown, more);

@@ -3,14 +3,16 @@
 //! A replica with a gap in a log cannot vote. After a start it asks the others how far each log has
 //! come, and is behind until it has applied as much. Later, the clocks that anti-entropy exchanges
 //! show when it falls behind again. The same clocks show the plain writes that it has missed
-//! (`missed_writes.rs`).
+//! (`missed_writes.rs`), and those that the others have (`lagging.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::lagging::Comparisons;
 use super::missed_writes::{MissedWrites, is_in_minority};
 use super::{ConsensusLogs, RETRY_MS, Ring};
 use crate::api::Capability;
 use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::cluster::ring::Lag;
 use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, order};
@@ -35,6 +37,8 @@ pub(super) struct CatchUps {
     was_in_minority: bool,
     /// Whether some partition could not do without another replica, at the last round.
     pub(super) is_behind: bool,
+    /// The members that lacked writes of some partition, at the last round.
+    pub(super) lagging: BTreeMap<NodeId, Lag>,
     /// Whether another round is needed.
     pub(super) is_watching: bool,
 }
@@ -48,6 +52,24 @@ struct CatchUp {
     /// The positions that are ahead of this replica, and when each was told.
     goals: BTreeMap<NodeId, (Dot, Mono)>,
     missed: MissedWrites,
+    comparisons: Comparisons,
+}
+
+impl CatchUps {
+    /// Updates `lagging`, and returns the clocks to ask for.
+    fn advance_comparisons(&mut self, cx: &Context<'_>) -> BTreeSet<(NodeId, PartitionId)> {
+        let mut questions = BTreeSet::new();
+        self.lagging.clear();
+        for (&id, log) in self.logs.iter_mut().filter(|(id, _)| cx.view.serves(**id)) {
+            if log.comparisons.advance(cx, cx.view.replicas(id)) {
+                self.pause_ms = 0;
+            }
+            log.comparisons.report(cx, &mut self.lagging);
+            questions.extend(log.comparisons.awaited().map(|node| (node, id)));
+        }
+        self.is_watching |= !questions.is_empty();
+        questions
+    }
 }
 
 impl CatchUp {
@@ -91,7 +113,9 @@ impl Ring {
             log.goals.entry(from).or_insert((theirs.log_position(), cx.now.mono));
         }
         log.missed.on_clock(from, owned.clock(), theirs);
-        if !log.is_finished() {
+        let has_news = cx.view.supports(Capability::LaggingReplicas)
+            && log.comparisons.on_clock(cx, from, owned.clock(), theirs);
+        if has_news || !log.is_finished() {
             self.touch();
         }
     }
@@ -119,7 +143,7 @@ impl Ring {
             state.logs.values_mut().for_each(|log| log.missed = MissedWrites::default());
             state.pause_ms = 0;
         }
-        let mut questions = Vec::new();
+        let mut questions = state.advance_comparisons(cx);
         for owned in cx
             .partitions
             .iter()

@@ -8,6 +8,7 @@ mod catch_up;
 mod coverage;
 pub(crate) mod fence;
 mod handover;
+mod lagging;
 mod missed_writes;
 mod purge;
 mod rebuilds;
@@ -191,6 +192,7 @@ impl Ring {
             obstacle,
             leftover: count(self.purges.len()),
             rebuilding: rebuilding.map(Partition::id).collect(),
+            lagging: self.catch_ups.lagging.clone(),
         };
         let (before, last) = self.reported.as_ref().map(|(seq, report)| (*seq, report)).unzip();
         if last != Some(&report) {
