@@ -24,7 +24,7 @@ pub(crate) struct LogCheck {
 struct Version {
     highest_round: u64,
     promised: Ballot,
-    vote: Option<(u64, u64)>,
+    vote: Option<(Ballot, u64)>,
     last_vote: LastVote,
     is_lost: bool,
     broadcast: Option<u64>,
@@ -52,7 +52,7 @@ impl LogCheck {
         let version = Some(Version {
             highest_round: highest.round,
             promised: acceptor.promised(),
-            vote: acceptor.vote().map(|(ballot, entry)| (ballot.round, entry.head.id.index)),
+            vote: acceptor.vote().map(rank),
             last_vote: *last_vote,
             is_lost: acceptor.ticket().is_some(),
             broadcast: follower.latest().map(|append| append.serial),
