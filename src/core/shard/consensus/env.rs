@@ -77,7 +77,8 @@ impl Env<'_, '_> {
         Quorum::majority(self.quorums.current).is_reachable(self.cx.view)
     }
 
-    /// Whether values name their rounds, so that plain writes can outlast them.
+    /// Whether each value from the consensus log records the id of the round that wrote it, so that
+    /// a write outside the log can supersede an undecided round (`causality/rounds.rs`).
     pub(super) fn names_rounds(&self) -> bool {
         !self.quorums.has_primary && self.cx.view.supports(Capability::NamedRounds)
     }
@@ -204,7 +205,9 @@ impl Env<'_, '_> {
                 break;
             }
         }
-        // A part of an entry may tear trees. Pages wait for the last part, which needs no undo.
+        // Applying only part of an entry can leave a collection's page tree inconsistent. So defer
+        // the pages and collection heads that need no disk read until the entry's last part, which
+        // needs no undo records.
         let is_part = is_in_order && waiting > 0 && has_pages(entry);
         if is_part {
             found.retain(|(item, _)| !self.needs_no_read(item));

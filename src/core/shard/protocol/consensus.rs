@@ -300,8 +300,8 @@ pub(crate) struct FollowerProgress {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum VoterStatus {
     Voter,
-    /// The replica lost its acceptor record. A ballot that begins after this ticket was seen
-    /// readmits it.
+    /// The replica lost its acceptor record and cannot vote. A leader that has seen the random
+    /// `ticket` readmits the replica by starting a new ballot and sending `ticket` back.
     Lost {
         ticket: u64,
     },

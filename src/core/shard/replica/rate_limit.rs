@@ -1,7 +1,8 @@
 //! The rate limit for anti-entropy: a fixed number of bytes per second, shared by all peers.
 //!
-//! Pushes go first: they count towards the limit, but wait only for other pushes. A consensus log
-//! may stand still until one arrives, and a single page of a transfer can use up many seconds.
+//! Pushes, which send a peer the writes that it lacks, have priority: they count towards the limit,
+//! but wait only for other pushes. A consensus log may stall until a push arrives, and a single
+//! page of a partition transfer can use up many seconds of the allowance.
 
 use crate::time::Mono;
 

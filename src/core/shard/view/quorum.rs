@@ -124,7 +124,8 @@ impl<'a> Quorum<'a> {
         Self { joint, ..self }
     }
 
-    /// The number of answers that it needs in its first replica set.
+    /// The number of answers that this quorum needs from `replicas`. During a ring change, the
+    /// answers needed from `joint` are counted separately.
     pub(crate) fn size(self) -> usize {
         self.size
     }

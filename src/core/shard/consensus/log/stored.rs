@@ -133,7 +133,8 @@ impl Writer {
         self.slice(&key.bytes);
         self.count(object.entries.len());
         for entry in &object.entries {
-            // An item without dots is never applied.
+            // An item without dots is never applied, so no record could share its payloads. Passing
+            // no token keeps them inline.
             self.sibling(entry, (!dots.is_empty()).then_some(key.token));
         }
         self.count(object.ctx.len());

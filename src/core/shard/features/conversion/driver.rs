@@ -239,7 +239,8 @@ impl ConversionOp {
             && self.stage != Stage::Cleaning
             && self.failing_since.is_some_and(|since| cx.now.mono.ms_since(since) >= CHECKPOINT_MS)
         {
-            // A node that has not stored the conversion's layout reports its keys instead.
+            // A node that has not stored the conversion's layout reports whether it has keys in the
+            // bucket, not whether it is full. So `is_full` may only mean that a node is late.
             let is_late = confirmed != cx.view.require_layout()?.roles.len();
             let why = String::from(if is_late && self.stage == Stage::Draining {
                 "a node is full or did not confirm the start in time; see `peerage status`"

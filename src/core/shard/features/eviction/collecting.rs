@@ -23,7 +23,8 @@ const PAGES_PER_MS: u64 = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pages {
     pub(super) weight: Weight,
-    /// The page that is deleted first, while it exists.
+    /// The key of the page that is deleted first; `None` once that page is gone, or if there are no
+    /// pages.
     anchor: Option<Key>,
 }
 

@@ -15,7 +15,7 @@ use crate::shard::protocol::consensus::{Ballot, GuardId, Head};
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
     open: Option<Box<Guard>>,
-    /// A late message must not bring back a guard that has ended.
+    /// The highest guard id seen so far, kept so that a late message cannot reopen an ended guard.
     newest: Option<GuardId>,
     before_start: BeforeStart,
 }

@@ -70,7 +70,8 @@ impl UndoLog {
         self.length
     }
 
-    /// Whether the value that an item replaces out of order must be read, even if it is plain.
+    /// Whether the undo log needs the old value when `item` is applied out of log order. If so, the
+    /// caller must read that value even if the index shows that `item` supersedes it.
     pub(crate) fn needs_former(&self, item: &ReplicaItem) -> bool {
         if item.key.bucket == PAGE_BUCKET {
             self.state != State::GivenUp && !self.kept.contains(&(item.key.token, item.key.mark))

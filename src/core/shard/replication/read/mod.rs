@@ -71,7 +71,7 @@ pub(crate) struct ReadOp {
     repairing: Option<Object>,
     /// Whether a repair went to a replica whose state is not part of the merged object.
     has_substitutes: bool,
-    /// Whether a ring change gives the partition holders besides its replicas.
+    /// Whether nodes outside the replica set also store the partition, because of a ring change.
     has_other_holders: bool,
     /// Whether a transaction had locked the key at this replica when the read began.
     was_locked: bool,

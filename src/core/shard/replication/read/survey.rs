@@ -167,7 +167,8 @@ impl Survey {
 }
 
 impl Question {
-    /// This node, and as many others as the quorums need. `None` if the level does not fit.
+    /// The nodes to query: this node, and enough others for a quorum of each partition. `None` if
+    /// the consistency level is invalid for a partition's replica set.
     fn nodes(&self, view: &ShardView, silent: &Stragglers) -> Option<Vec<NodeId>> {
         let mut nodes = vec![view.me()?];
         for number in self.partitions.clone() {

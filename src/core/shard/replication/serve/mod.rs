@@ -368,7 +368,8 @@ fn check_merge(
     let is_new = |dot| cause != Cause::Write || !owned.clock().contains(dot);
     let lacks_space = cx.is(Condition::DiskFull)
         && items.iter().flat_map(|item| item.object.values()).any(|entry| is_new(entry.dot));
-    // Memory grows with the keys, so a key that is here may change, for example in its expiry.
+    // Memory use grows with the number of keys, so a node whose memory is full refuses only new
+    // keys. An existing key can still be updated, for example with a new expiry.
     let lacks_memory =
         cx.is(Condition::MemoryFull) && items.iter().any(|item| adds_key(cx.table, item));
     if cx.health.reserve_used > 0 && cx.may(Duty::StoreValues) {

@@ -539,9 +539,9 @@ fn decode(id: PartitionId, token: &[u8]) -> Result<CausalContext, Fault> {
     CausalContext::decode(id, token).map_err(|error| Fault::BadContext { text: error.to_string() })
 }
 
-/// Whether another replica might accept a write that one refused with this fault. After a fenced id
-/// it may have applied the write and know its reply. After `Overloaded`, forwarding would only
-/// overload the next replica.
+/// Whether another replica might accept a write that was refused with `fault`. After
+/// `RequestIdRefused`, another replica may already have applied the write and know its reply. After
+/// `Overloaded`, forwarding would only overload the next replica.
 pub(crate) fn may_succeed_elsewhere(fault: &Fault) -> bool {
     matches!(
         fault,

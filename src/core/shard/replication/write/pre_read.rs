@@ -471,7 +471,8 @@ impl PendingWrite {
         cx.send_local(Seq(0), message);
     }
 
-    /// The write with the time that it has left, after a read with this `deadline`.
+    /// Returns the write request with `left_ms` set to its remaining timeout. The write times out
+    /// `spare_ms` after `deadline`, which is the deadline of the preceding read.
     fn resume(self, now: Mono, deadline: Deadline) -> Box<Request> {
         let mut request = self.request;
         request.left_ms = Deadline::after(deadline.at(), self.spare_ms).left_ms(now);
