@@ -172,6 +172,24 @@ fn available_uses_a_majority_or_else_every_reachable_replica_and_says_which() {
 }
 
 #[test]
+fn a_read_at_available_finds_a_write_that_a_full_majority_has_missed() {
+    let key = Key::plain("k");
+    let mut world = World::new(7, 3, 1, 3, 1, FAULTS);
+    world.run();
+    for node in 0..3 {
+        world.table(node, &key).full = node > 0;
+        world.nodes[node].units[0].shard.set_full_members([node_id(1), node_id(2)].into());
+    }
+    let available = |request| Request { level: Consistency::Available, ..request };
+    let reply = world.call(0, available(put(&key, "v", WriteContext::Known)));
+    assert!(matches!(reply, Reply::Degraded(_)), "{reply:?}");
+    for node in [1, 2].repeat(5) {
+        let reply = world.call(node, available(get(&key)));
+        assert!(matches!(&reply, Reply::Read(read) if read.siblings.len() == 1), "{reply:?}");
+    }
+}
+
+#[test]
 fn a_read_at_available_succeeds_before_the_failures_are_detected() {
     let (key, level) = (Key::plain("k"), Consistency::Available);
     let case = Case { replica_set: 3, down: 0b110, coordinator: 0, known: false, level };
