@@ -26,7 +26,6 @@ use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{Seq, Ticket, byte};
-use crate::shard::replica::Duty;
 use crate::shard::view::{KeyPlacement, Path, Quorum};
 use crate::time::Mono;
 

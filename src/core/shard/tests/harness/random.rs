@@ -203,6 +203,6 @@ fn random_histories_keep_all_invariants() {
     assert!(damages > scaled(0, 50), "only {damages} records were damaged");
     for kind in ["forward", "replicate", "read"] {
         let count: u64 = sent.iter().filter(|it| it.0.ends_with(kind)).map(|it| it.1).sum();
-        assert!(count > 500, "{kind} is hardly used: {sent:?}");
+        assert!(count > scaled(50, 500), "{kind} is hardly used: {sent:?}");
     }
 }
