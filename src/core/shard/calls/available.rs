@@ -8,7 +8,9 @@
 //!
 //! The second attempt covers what the coordinator cannot know: a replica that is rebuilding, has a
 //! corrupt record or has only just failed. It follows only a refusal, which has applied nothing. A
-//! scan, a count or a search always begins at `sloppy`.
+//! scan, a count or a search does not begin with fewer than a majority.
+//!
+//! Full replicas serve reads and miss writes. Where they are a majority, a read asks all replicas.
 //!
 //! A delete at `sloppy` uses the consensus log, which may leave it unknown instead of refusing it.
 //! So while a replica is missing, such a write first reads its key to find out whether the others
@@ -98,7 +100,6 @@ impl Context<'_> {
                 *number = Some(byte(usable.min(majority.size() - 1))).filter(|&count| count > 1);
                 attempts.second.take_if(|_| number.is_none());
             } else if !is_write && !majority.is_met(|node| !self.is_full(node)) {
-                // Full replicas alone are a majority, and lack the writes that the others took.
                 request.r = Some(byte(usable));
             }
             if is_write
@@ -115,8 +116,18 @@ impl Context<'_> {
             if !request.op.is_write() && attempts.second.is_some() {
                 request.left_ms = request.left_ms.div_ceil(2);
             }
+        } else if !request.op.is_write() && self.has_full_majority() {
+            request.level = Consistency::All;
         }
         self.available.open.insert(ticket, attempts);
+    }
+
+    /// Whether the members that report no room leave some partition without a majority for writes.
+    fn has_full_majority(&self) -> bool {
+        let has_room = |node| !self.is_full(node);
+        let is_full = |id| !Quorum::majority(self.view.replicas(id)).is_met(has_room);
+        !self.view.full.is_empty()
+            && self.view.layout().is_some_and(|layout| layout.partition_ids().any(is_full))
     }
 
     /// The placement of the operation's key that has the fewest usable replicas.

@@ -186,7 +186,21 @@ fn a_read_at_available_finds_a_write_that_a_full_majority_has_missed() {
     for node in [1, 2].repeat(5) {
         let reply = world.call(node, available(get(&key)));
         assert!(matches!(&reply, Reply::Read(read) if read.siblings.len() == 1), "{reply:?}");
+        let count = available(Request::new(Op::Count { bucket: key.bucket }));
+        assert_eq!(world.call(node, count), Reply::Count(1));
     }
+}
+
+#[test]
+fn a_delete_at_available_succeeds_beside_a_dead_and_a_rebuilding_replica() {
+    let key = Key::plain("k");
+    let mut world = World::new(7, 3, 1, 3, 1, FAULTS);
+    world.call(0, put(&key, "v", WriteContext::Known));
+    world.run();
+    world.crash(2);
+    world.restart_rebuilding(1);
+    let reply = world.call(0, Request { level: Consistency::Available, ..delete(&key) });
+    assert!(matches!(reply, Reply::Degraded(_)), "{reply:?}");
 }
 
 #[test]
