@@ -365,9 +365,9 @@ impl ReadOp {
         let is_hurried =
             |write: &PendingWrite| !write.awaits_intents(cx.view, &self.place.replica_set);
         let passes_lock = self.was_locked && self.pending_write.as_ref().is_some_and(is_hurried);
-        // A lost record is replaced by what the others answer, whatever the level.
+        // A lost record is replaced by what all the others answer, whatever the level.
         let is_settled = must_settle(self.consistency, self.quorum(cx.view)) && !passes_lock
-            || self.count(is_unknown) > 0;
+            || self.count(is_unknown) > 0 && self.may_hear_all_replicas(cx);
         let token = self.key.token;
         let is_in_doubt = |owned: &Partition| {
             is_settled

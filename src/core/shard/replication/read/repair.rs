@@ -130,6 +130,12 @@ impl ReadOp {
             && !(self.has_other_holders && self.has_orphan())
     }
 
+    /// Whether every replica has been asked, or still can be. If not, no lost record is repaired.
+    pub(super) fn may_hear_all_replicas(&self, cx: &Context<'_>) -> bool {
+        let is_asked = |node| self.replicas.iter().any(|call| call.node == node);
+        self.place.replica_set.iter().all(|&node| cx.view.reaches(node) || is_asked(node))
+    }
+
     /// Whether a replica that lost data has a version that no intact one knows. Any other holder
     /// may be the only one that knows what that version replaced.
     fn has_orphan(&self) -> bool {
