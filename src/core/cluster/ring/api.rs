@@ -232,6 +232,6 @@ pub struct MemberStatus {
     #[serde(default)]
     pub site: String,
     /// Whether it is receiving writes from an outage, even one that it served through.
-    #[serde(skip)]
-    pub(crate) is_being_repaired: bool,
+    #[serde(default)]
+    pub is_being_repaired: bool,
 }
