@@ -102,10 +102,11 @@ fn has_other_vote(leader: &Leader, entry: &LogEntry, around: &Surroundings<'_>) 
 }
 
 fn check_first_entry(first: &Proposal, around: &Surroundings<'_>, findings: &mut Findings) {
-    let Head { id, last, .. } = first.head;
-    // A lone replica continues after the entries that it wrote without votes.
+    let Head { id, before, .. } = first.head;
+    // The first entry of a new actor may have a write, which announces a rollback. A lone replica
+    // continues after the entries that it wrote without votes.
     findings.require(
-        id.ballot < first.ballot || last.seq == 0 || around.quorums.is_single(),
+        id.ballot < first.ballot || before.seq == 0 || around.quorums.is_single(),
         "IN1 a ballot begins with a recovered entry or a new actor",
         first,
     );
