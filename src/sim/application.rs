@@ -23,7 +23,7 @@
 //! [`try_once`] with [`Options::swarm`] of that seed replays the same history.
 //!
 //! ```
-//! # mod peerage { pub use peerage_sim as sim; }
+//! # mod peerage { pub mod sim { pub use peerage_sim::*; } }
 //! use peerage::sim::application::{Answer, Application, Draws, End, Next, Question, first_failure};
 //!
 //! /// Each client writes one key of its own, once, and remembers whether that was acknowledged.

@@ -6,7 +6,7 @@
 //! [`Outcome`]. The same scenario always produces the same run, event by event.
 //!
 //! ```
-//! # mod peerage { pub use peerage_sim as sim; }
+//! # mod peerage { pub mod sim { pub use peerage_sim::*; } }
 //! use peerage::sim::{self, Options, Scenario};
 //!
 //! let calm = Options { duration_us: 2_000_000, ..Options::calm(7) };
