@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::{Value as JsonValue, json};
 
-use crate::harness::{Node, TIMEOUT, Value, expect_exit, folder, has, run, wait_at_most, wait_for};
+use crate::harness::{
+    Node, TIMEOUT, Value, expect_exit, folder, has, run, skip_if_small, wait_at_most, wait_for,
+};
 
 const ACCOUNTS: usize = 12;
 const OPTIONS: [&str; 2] = ["--partitions", "16"];
@@ -16,6 +18,9 @@ const INCREMENT_BOTH: &str = "redis.call('INCR',KEYS[1]);return(redis.call('INCR
 
 #[test]
 fn a_backup_has_each_transaction_across_partitions_whole_or_not_at_all() {
+    if skip_if_small() {
+        return;
+    }
     let (folder, source) = (folder(), Node::cluster(3, &OPTIONS));
     let paths = [0, 1, 2, 3].map(|it| format!("{}/{it}", folder.path().display()));
     let (is_done, transfers) = (AtomicBool::new(false), AtomicUsize::new(0));

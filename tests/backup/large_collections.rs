@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::{Value as JsonValue, json};
 
-use crate::harness::{Node, Resp, Value, cli, expect_exit, folder, has, run};
+use crate::harness::{Node, Resp, Value, cli, expect_exit, folder, has, run, skip_if_small};
 
 const ELEMENTS: usize = 120;
 const KEYS: [&str; 5] = ["h", "s", "l", "z", "x"];
@@ -217,6 +217,9 @@ fn break_pages(node: &Node, text: &[u8]) {
 
 #[test]
 fn damaged_collections_are_reported_left_out_of_a_backup_and_salvaged() {
+    if skip_if_small() {
+        return;
+    }
     // A scan reads the collections itself, or leaves them to be read in parts.
     for value_bytes_max in ["1MB", "1kB"] {
         let options = [

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Node, Process, binary, cli, expect_exit, folder, has, run, wait_for};
+use crate::harness::{
+    Node, Process, binary, cli, expect_exit, folder, has, run, skip_if_small, wait_for,
+};
 
 const PLAIN_KEYS: usize = 400;
 
@@ -96,6 +98,9 @@ fn assert_same(found: &[Value], expected: &[Value]) {
 
 #[test]
 fn a_backup_of_three_nodes_under_load_restores_into_one_into_five_and_into_another_mode() {
+    if skip_if_small() {
+        return;
+    }
     let folder = folder();
     let path = folder.path().join("backup");
     let path = path.to_str().unwrap();

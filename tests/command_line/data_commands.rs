@@ -10,7 +10,9 @@ use std::time::Duration;
 use peerage::client::{Call, Change, Client, Context, Level, TypedValue, ValueType};
 use serde_json::{Value as JsonValue, json};
 
-use crate::harness::{self, Node, Value, cli, cli_with_input, free_port, printed, run};
+use crate::harness::{
+    self, Node, Value, cli, cli_with_input, free_port, printed, run, skip_if_small,
+};
 
 /// Runs a command against `node` that must succeed, and returns its standard output.
 fn done(node: &Node, arguments: &[&str]) -> String {
@@ -245,6 +247,9 @@ fn the_bench_measures_nodes_of_its_own_and_those_that_run() {
 
 #[test]
 fn the_bench_of_durability_loses_nothing() {
+    if skip_if_small() {
+        return;
+    }
     let output = cli(&[
         "bench",
         "durability",
@@ -328,6 +333,9 @@ fn imported_data_is_exported_byte_for_byte() {
 
 #[test]
 fn status_ring_explain_and_verify_print_tables_and_json() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = Node::cluster(3, &[]);
     let node = &nodes[0];
     done(node, &["set", "a", "1", "--level", "all"]);
@@ -398,6 +406,9 @@ fn exit_codes_report_the_outcome_of_a_request() {
 
 #[test]
 fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
+    if skip_if_small() {
+        return;
+    }
     let script = "status\nset k v\n@5 get k\nkill 2\n@1 set k w\n@3 get k\n@2 get k\nrestart 2\n\
                   @2 get k\npartition 1,2 | 3,4,5\nwait 3\n@4 set split yes\nheal\n\
                   @1 set k x\n@5 get k\nfrob\nquit\n";

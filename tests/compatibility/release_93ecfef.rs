@@ -11,7 +11,7 @@ use super::{
     fixture_nodes, flatten, in_database_1, log_format, restore_backup, words,
 };
 use crate::harness::load::{self, Load};
-use crate::harness::{Node, cli, now, wait_for};
+use crate::harness::{Node, cli, now, skip_if_small, wait_for};
 use crate::membership::tools::{assert_verified, succeed};
 
 const RELEASE: &str = "93ecfef";
@@ -112,6 +112,9 @@ pub(super) fn upgrade_under_load(nodes: &mut [Node]) {
 
 #[test]
 fn a_masterless_cluster_is_upgraded_under_load() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = start("masterless");
     upgrade_under_load(&mut nodes);
     nodes.iter().for_each(assert_masterless_data);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Persistent, StopOnDrop, ask, cluster, ports, primary, primary_among};
-use crate::harness::{self, Node, let_pass, now, wait_for};
+use crate::harness::{self, Node, let_pass, now, skip_if_small, wait_for};
 
 /// What the clients of [`under_load`] share.
 #[derive(Default)]
@@ -115,6 +115,9 @@ fn the_primary_is_killed_ten_times_under_load_and_nothing_acknowledged_is_lost()
 
 #[test]
 fn a_primary_that_was_paused_for_ten_seconds_acknowledges_nothing_stale() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = cluster(&[]);
     under_load(&ports(&nodes), |_| {
         let mut before = Persistent::new(&ports(&nodes), 0);

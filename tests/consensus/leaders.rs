@@ -5,7 +5,7 @@ use std::thread;
 
 use super::{StopOnDrop, cluster, members, primary};
 use crate::harness::disk::SmallDisk;
-use crate::harness::{Node, Resp, Value, skip, wait_for};
+use crate::harness::{Node, Resp, Value, skip, skip_if_small, wait_for};
 
 const COUNTERS: usize = 20;
 
@@ -29,6 +29,9 @@ fn total(node: &Node) -> usize {
 
 #[test]
 fn a_rolling_restart_fails_no_increment_and_repeats_none() {
+    if skip_if_small() {
+        return;
+    }
     for mut nodes in [Node::cluster(3, &["--partitions", "16"]), cluster(&[])] {
         let mut acknowledged = 0;
         for victim in 0..3 {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::failover::under_load;
 use super::{Persistent, ask, cluster, peer, ports, primary, primary_among};
-use crate::harness::{Node, cli, printed, wait_for};
+use crate::harness::{Node, cli, printed, skip_if_small, wait_for};
 
 fn succeed(node: &Node, line: &str) {
     let addr = node.addr();
@@ -20,6 +20,9 @@ fn settle(node: &Node, members: usize) {
 
 #[test]
 fn a_member_is_added_the_primary_removed_and_a_lost_disk_replaced_under_load() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = cluster(&[]);
     let mut fourth = Node::new("n4");
     fourth.options(&["--mode", "primary-secondary", "--peers", &peer(&nodes[1])]);

@@ -8,7 +8,7 @@ use super::tools::{
     wait_for_status, wait_until_missed,
 };
 use crate::compatibility::{assert_recorded_data, log_format, start_fixture};
-use crate::harness::{Node, cli, cli_with_input, printed};
+use crate::harness::{Node, cli, cli_with_input, printed, skip_if_small};
 
 #[test]
 fn a_change_shows_its_plan_and_needs_a_confirmation() {
@@ -50,6 +50,9 @@ fn a_change_shows_its_plan_and_needs_a_confirmation() {
 
 #[test]
 fn a_stuck_change_says_what_it_waits_for_refuses_others_and_can_be_cancelled() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(3, &[&SMALL[..], &["--sync-bytes-per-s", "65536"]].concat());
     fill(&nodes[0], 1_000);
     let mut twin = Node::new("n2");
@@ -172,6 +175,9 @@ fn changes_need_an_admin_and_well_formed_arguments() {
 
 #[test]
 fn nodes_join_leave_and_are_replaced_at_the_prompt_of_dev() {
+    if skip_if_small() {
+        return;
+    }
     let script = "set k v\njoin\njoin\nreplace 2\nkill 2\nreplace 2\nremove 1\nstatus\n@2 get k\n";
     let output = cli_with_input(&["dev", "--nodes", "1", "--port", "0"], script.as_bytes());
     let printed = printed(&output);

@@ -7,18 +7,24 @@ use super::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
     wait_for_status, wait_until_missed,
 };
-use crate::harness::Node;
+use crate::harness::{Node, skip_if_small};
 
 /// Keys of 500 bytes that take some seconds to move at the lowest rate.
 const KEYS: usize = 1_000;
 
 #[test]
 fn a_cluster_goes_from_one_node_to_three_five_and_three_under_writes_and_deletes() {
+    if skip_if_small() {
+        return;
+    }
     grow_and_shrink(&SMALL, false);
 }
 
 #[test]
 fn a_joining_and_a_leaving_node_are_killed_halfway_and_the_changes_resume() {
+    if skip_if_small() {
+        return;
+    }
     grow_and_shrink(&[&SMALL[..], &["--sync-bytes-per-s", "65536"]].concat(), true);
 }
 
@@ -78,6 +84,9 @@ fn kill_halfway(nodes: &mut [Node], index: usize, state: &str, load: &Load) {
 
 #[test]
 fn a_node_that_lost_its_disk_is_replaced_and_then_another_may_die() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(3, &SMALL);
     fill(&nodes[0], KEYS / 4);
     let load = Load::start(&nodes[0]);

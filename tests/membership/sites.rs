@@ -8,10 +8,13 @@ use super::tools::{
     SMALL, assert_filled, assert_verified, fill, join, member, refuse, settle, succeed,
     wait_for_status, wait_until_missed,
 };
-use crate::harness::{Node, binary, cli, folder, printed, wait_for};
+use crate::harness::{Node, binary, cli, folder, printed, skip_if_small, wait_for};
 
 #[test]
 fn a_site_is_added_under_load_and_outlives_the_first() {
+    if skip_if_small() {
+        return;
+    }
     let mut first = Node::cluster(2, &[&SMALL[..], &["--replicas", "2"]].concat());
     fill(&first[0], 100);
     let load = Load::start(&first[0]);

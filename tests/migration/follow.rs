@@ -13,7 +13,7 @@ use super::contents::{DATABASES, assert_same, fill, send, text};
 use super::{Server, info, redis_cluster, replica_of, setting, url};
 use crate::harness::{
     Node, Process, RedisServer, Resp, Value, binary, expect_exit, folder, generator, has, let_pass,
-    run, signal, wait_for,
+    run, signal, skip_if_small, wait_for,
 };
 
 /// Makes Redis serve a replica without waiting for more of them.
@@ -112,6 +112,9 @@ fn catch_up(redis: &mut Resp) {
 
 #[test]
 fn a_redis_under_writes_and_its_rdb_file_are_both_copied_exactly() {
+    if skip_if_small() {
+        return;
+    }
     let Some(source) = RedisServer::start_with(&AT_ONCE) else { return };
     let (node, is_over) = (Node::cluster(1, &[]).remove(0), AtomicBool::new(false));
     fill(&mut source.resp());

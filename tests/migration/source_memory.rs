@@ -7,7 +7,9 @@ use rand::RngExt;
 
 use super::contents::{DATABASES, assert_same, fill, send};
 use super::{Server, import, info, relay, url};
-use crate::harness::{Node, RedisServer, Resp, expect_exit, generator, has, is_full, let_pass};
+use crate::harness::{
+    Node, RedisServer, Resp, expect_exit, generator, has, is_full, let_pass, skip_if_small,
+};
 
 fn used_bytes(redis: &mut Resp) -> usize {
     info(redis, "used_memory").parse().unwrap()
@@ -33,6 +35,9 @@ fn fill_with_all_sizes(redis: &mut Resp) {
 
 #[test]
 fn a_redis_at_95_percent_of_its_memory_evicts_no_key_and_refuses_no_write() {
+    if skip_if_small() {
+        return;
+    }
     let cases = [
         (Server::System, "allkeys-lru"),
         (Server::NewRedis, "noeviction"),

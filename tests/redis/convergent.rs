@@ -6,7 +6,9 @@ use serde_json::json;
 
 use super::single_partition::{database, done, run};
 use super::{cluster, command, pipeline, replies, text};
-use crate::harness::{Node, RedisServer, Resp, Value, cli, folder, generator, rounds, wait_for};
+use crate::harness::{
+    Node, RedisServer, Resp, Value, cli, folder, generator, rounds, skip_if_small, wait_for,
+};
 
 /// Commands on the key `$k`, with a name `$n` and a value `$v`.
 const TEMPLATES: &str = "INCR $k | DECR $k | INCRBY $k $v | DECRBY $k $v | SET $k $v | GET $k | \
@@ -129,6 +131,9 @@ fn a_retry_through_another_node_counts_once() {
 
 #[test]
 fn writes_that_never_met_merge_and_survive_a_restore() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = convergent_cluster(3);
     done(&nodes[0], "bucket set db2 --search text");
     let many: Vec<String> = (0..300).map(|number| format!("m{number}")).collect();
@@ -209,6 +214,9 @@ fn number(client: &mut Resp, line: &str) -> usize {
 #[test]
 fn a_member_of_a_large_set_is_written_alone_and_every_reader_sees_them_all() {
     const MEMBERS: usize = 33_000;
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = convergent_cluster(1);
     let mut client = database(&nodes[0], 2);
     let names: Vec<String> = (0..MEMBERS).map(|number| format!("{number:040}")).collect();

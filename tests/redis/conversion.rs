@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::single_partition::{done, run};
 use super::{cluster, cluster_with, replies, text};
-use crate::harness::{Node, Resp, wait_for};
+use crate::harness::{Node, Resp, skip_if_small, wait_for};
 
 fn fill(client: &mut Resp, head: &str, pattern: &str, numbers: Range<usize>) {
     let words: Vec<String> = numbers.map(|it| pattern.replace('#', &it.to_string())).collect();
@@ -35,6 +35,9 @@ fn is_spread(client: &mut Resp) -> bool {
 
 #[test]
 fn every_type_and_ttl_survives_conversions_and_a_crash() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(3, &["--shards", "2", "--partitions", "4"]);
     let mut client = nodes[0].resp();
     // The tag `06S` has the slot of database 0, so those keys keep their tokens.

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 
 use super::commands::{Generator, agrees};
 use super::{Command, cluster, command, pipeline, text};
-use crate::harness::{Node, RedisServer, Resp, Value, generator, rounds};
+use crate::harness::{Node, RedisServer, Resp, Value, generator, rounds, skip_if_small};
 
 /// The kinds of sequences.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +44,9 @@ fn three_nodes_answer_as_redis_does() {
 
 #[test]
 fn five_nodes_answer_as_redis_does() {
+    if skip_if_small() {
+        return;
+    }
     compare(|| cluster(5, 2));
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::commands::agrees;
 use super::{Command, cluster, command, pipeline, text};
 use crate::harness::disk::SmallDisk;
-use crate::harness::{self, Node, RedisServer, Resp, Value, wait_for};
+use crate::harness::{self, Node, RedisServer, Resp, Value, skip_if_small, wait_for};
 
 /// With their padding, so many elements are above 1 MiB and make trees of three levels.
 const ELEMENTS: usize = 1_200;
@@ -54,6 +54,9 @@ fn compare(node: &Node, reference: &RedisServer, lines: &str) {
 
 #[test]
 fn large_collections_answer_as_in_redis_also_from_the_disk() {
+    if skip_if_small() {
+        return;
+    }
     let Some(reference) = RedisServer::start() else { return };
     let mut nodes = cluster(3, 1);
     for batch in &filling() {

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{cluster, replies};
 use crate::harness::resp::encode;
-use crate::harness::{Node, Resp, Value, cli, printed, wait_for};
+use crate::harness::{Node, Resp, Value, cli, printed, skip_if_small, wait_for};
 
 /// Pipelines on the keys `#a` and `#b`, which hold `old`: their replies, and the final values.
 const PIPELINES: [(&str, &str, &str); 8] = [
@@ -20,6 +20,9 @@ const PIPELINES: [(&str, &str, &str); 8] = [
 
 #[test]
 fn pipelines_take_effect_in_order_through_every_node() {
+    if skip_if_small() {
+        return;
+    }
     for (nodes, shards) in [(1, 2), (3, 1), (5, 1)] {
         let nodes = cluster(nodes, shards);
         for (round, node) in nodes.iter().cycle().take(10).enumerate() {

@@ -1,7 +1,7 @@
 //! Scripts: their sandbox, their limits and their cache.
 
 use super::{cluster, replies, text};
-use crate::harness::{self, Node, Resp, Value};
+use crate::harness::{self, Node, Resp, Value, skip_if_small};
 
 /// Runs a script that declares the key `k`.
 fn eval(client: &mut Resp, source: &str) -> Value {
@@ -10,6 +10,9 @@ fn eval(client: &mut Resp, source: &str) -> Value {
 
 #[test]
 fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = cluster(1, 1);
     let mut client = nodes[0].resp();
     for (source, reason) in [
@@ -44,6 +47,9 @@ fn a_script_that_passes_a_limit_applies_nothing_and_the_node_keeps_serving() {
 
 #[test]
 fn a_script_deletes_thousands_of_jobs_with_side_keys_that_do_not_exist() {
+    if skip_if_small() {
+        return;
+    }
     let (nodes, jobs) = (cluster(1, 1), harness::rounds(15_000, 15_000, 50_000));
     let mut client = nodes[0].resp();
     let sum = |(first, last): (usize, usize), call: &str| {

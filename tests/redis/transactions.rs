@@ -6,7 +6,7 @@ use peerage::limits::COMMAND_KEYS_MAX;
 use serde_json::json;
 
 use super::{cluster, command, pipeline, replies, text};
-use crate::harness::{Node, Resp, Value, cli, printed, wait_for};
+use crate::harness::{Node, Resp, Value, cli, printed, skip_if_small, wait_for};
 
 /// The reply to the EXEC of these commands.
 fn exec(client: &mut Resp, commands: &str) -> String {
@@ -57,6 +57,9 @@ fn concurrent_clients_lose_no_field_and_no_watched_update() {
 
 #[test]
 fn a_transaction_past_a_limit_applies_nothing() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = Node::cluster(1, &["--value-bytes-max", "100000"]);
     let mut client = nodes[0].resp();
     let half = "x".repeat(60_000);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{
     INDEXING, SMALL, ask, corpus, enable, eventually, keys, load, lone_node, ok, wait_indexed,
 };
-use crate::harness::{Node, rounds, wait_at_most};
+use crate::harness::{Node, rounds, skip_if_small, wait_at_most};
 
 /// The hits and totals of these queries, with their scores.
 pub(crate) fn top_tens(node: &Node, queries: &[String]) -> Vec<Value> {
@@ -55,6 +55,9 @@ pub(crate) fn check_five_nodes(
 
 #[test]
 fn five_nodes_rank_as_one_does() {
+    if skip_if_small() {
+        return;
+    }
     let values: Vec<_> = corpus(400).into_iter().collect();
     let queries =
         ["w1", "w2 w30 w111", "w0 AND w3", "\"w0 w1\" w7*", "w4 w5 -w0"].map(String::from);
@@ -68,13 +71,16 @@ fn five_nodes_rank_as_one_does() {
 
 #[test]
 fn a_fresh_search_or_a_session_finds_each_write_through_another_node() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = Node::cluster(4, &SMALL);
     enable(&nodes[0], "text");
     for node in &nodes {
         wait_indexed(node, INDEXING);
     }
     let mut clients: Vec<_> = nodes.iter().map(Node::json).collect();
-    let (fresh, mut session) = (rounds(20, 100, 1_000), json!(""));
+    let (fresh, mut session) = (rounds(100, 100, 1_000), json!(""));
     for number in 0..fresh + 30 {
         let (key, word) = (format!("k{number}"), format!("word{number}"));
         let mut set = json!({"cmd": "SET", "key": key, "value": word, "level": "quorum"});

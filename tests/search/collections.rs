@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use super::{INDEXING, SMALL, enable, eventually, keys, wait_indexed};
-use crate::harness::{self, Node};
+use crate::harness::{self, Node, skip_if_small};
 
 /// Runs a Redis command that must succeed.
 fn say(node: &Node, line: &str) {
@@ -33,6 +33,9 @@ fn value(node: &Node, query: &str) -> Value {
 
 #[test]
 fn words_in_paged_collections_are_found_until_they_are_removed() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(3, &[&SMALL[..], &["--collection-page-bytes", "64"]].concat());
     enable(&nodes[0], "text");
     for node in &nodes {

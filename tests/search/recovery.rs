@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{INDEXING, corpus, enable, eventually, keys, load, lone_node, ok, run, wait_indexed};
 use crate::harness::disk::SmallDisk;
-use crate::harness::{Node, skip, wait_for};
+use crate::harness::{Node, skip, skip_if_small, wait_for};
 
 /// Damages the index folder of a stopped node.
 type Damage = fn(&Node);
@@ -51,6 +51,9 @@ fn files(node: &Node) -> Vec<PathBuf> {
 
 #[test]
 fn a_kill_during_indexing_loses_nothing() {
+    if skip_if_small() {
+        return;
+    }
     let mut node = lone_node(&[]);
     load(&node, corpus(5_000));
     enable(&node, "text");

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::harness::disk::{PoweredDisk, SmallDisk};
 use crate::harness::load::{self, Ledger, Load, check, lock};
-use crate::harness::{self, Json, Node, generator, rounds, wait_for};
+use crate::harness::{self, Json, Node, generator, rounds, skip_if_small, wait_for};
 
 #[test]
 fn a_node_killed_again_and_again_loses_nothing_that_it_acknowledged() {
@@ -32,7 +32,10 @@ fn three_nodes_killed_one_by_one_and_all_at_once_lose_nothing_acknowledged() {
 
 #[test]
 fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_partial_batch() {
-    kill_loop(5, 2, rounds(2, 3, 50));
+    if skip_if_small() {
+        return;
+    }
+    kill_loop(5, 2, rounds(3, 3, 50));
 }
 
 /// The coordinator of a batch that spans replica sets is killed just after the request, a little
@@ -267,6 +270,9 @@ fn a_stopped_node_exits_cleanly_and_keeps_everything() {
 #[test]
 fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
     const KEYS: usize = 7_000;
+    if skip_if_small() {
+        return;
+    }
     // These keys are all in the first segment, so its index file almost certainly gets the fault.
     const DEBUGGED: usize = 3_000;
     let mut node = Node::new("n1");

@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::harness::disk::SmallDisk;
 use crate::harness::resp::encode;
 use crate::harness::{
-    Node, Resp, Value, expect_exit, has, is_full, printed, rounds, run, skip, wait_for,
+    Node, Resp, Value, expect_exit, has, is_full, printed, rounds, run, skip, skip_if_small,
+    wait_for,
 };
 
 const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "64"];
@@ -154,11 +155,17 @@ fn a_cache_takes_ten_times_the_memory_of_a_node_without_a_refusal() {
 
 #[test]
 fn a_cache_outgrows_the_disk_and_other_buckets_stay_whole() {
+    if skip_if_small() {
+        return;
+    }
     outgrow_disk("SET", &[]);
 }
 
 #[test]
 fn a_cache_of_large_hashes_frees_their_pages_and_stays_filled() {
+    if skip_if_small() {
+        return;
+    }
     outgrow_disk("HSET", &[b"body"]);
 }
 
@@ -185,6 +192,9 @@ fn outgrow_disk(command: &str, arguments: &[&[u8]]) {
 
 #[test]
 fn a_bucket_is_removed_on_every_node_and_its_name_starts_afresh() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(3, &COMMON);
     let (node, ok) = (&nodes[0], Value::Simple("OK".into()));
     bucket_with_retries(node, 0, "create old --evict --single-partition --level all --search text");

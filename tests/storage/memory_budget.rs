@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde_json::json;
 
 use crate::harness::resp::encode;
-use crate::harness::{Node, Value, expect_exit, has, run, wait_for};
+use crate::harness::{Node, Value, expect_exit, has, run, skip_if_small, wait_for};
 
 const SMALL: [&str; 4] = ["--memory-bytes", "64MiB", "--shards", "48"];
 const COMMON: [&str; 4] = ["--durability", "os", "--partitions", "16"];
@@ -49,6 +49,9 @@ fn fill(node: &Node, write: impl Fn(Range<u64>)) -> u64 {
 
 #[test]
 fn keys_with_a_ttl_count_against_the_budget_until_they_are_deleted() {
+    if skip_if_small() {
+        return;
+    }
     let mut node = Node::cluster(1, &[SMALL, COMMON].concat()).remove(0);
     let keys = fill(&node, |keys| drop(for_keys(&node, keys, "SET", &["v", "EX", "3600"])));
     assert!(SHARD_BYTES / keys >= 55, "{keys} keys fit");

@@ -31,6 +31,7 @@ fn every_test_outside_cargo_has_a_runner() {
         }
     }
     if is_small() {
+        skip("the simulator's unit tests run only with --workspace");
         skip(&format!(
             "Cargo does not run {scripts} scripts and {python_files} files of Python tests, which \
              need real clients and tools. `.ci/run` adds them and larger sizes, and \

@@ -286,10 +286,12 @@ fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
         rows.filter_map(|row| row.trim().split_once(" = \"")).map(|r| r.0).collect();
     assert!(bugs.len() >= 14, "the scan found {bugs:?}");
     let core: Vec<File> = tree().into_iter().filter(File::is_pure).collect();
+    let sites: Vec<&str> =
+        core.iter().flat_map(|it| it.shipped.split("planted(").skip(1)).collect();
     for bug in bugs {
-        let sites = ["Bug", "ExtraBug"].map(|list| format!("planted({list}::{bug})"));
-        let has_site = |file: &File| sites.iter().any(|site| file.shipped.contains(site));
-        assert!(core.iter().any(has_site), "{bug} is planted nowhere");
+        let names = ["Bug", "ExtraBug"].map(|list| format!("{list}::{bug})"));
+        let is_its_site = |site: &&str| names.iter().any(|name| site.starts_with(name));
+        assert!(sites.iter().any(is_its_site), "{bug} is planted nowhere");
     }
     let elsewhere = tree().into_iter().filter(|file| !file.is_pure());
     let plants = |text: &str| text.contains("planted(Bug::") || text.contains("planted(ExtraBug::");

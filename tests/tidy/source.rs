@@ -4,11 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use crate::rules::PURE;
 use crate::scan::blank;
 
 /// One file of the repository.
+#[derive(Clone)]
 pub(crate) struct File {
     /// Relative to the root, with slashes.
     pub(crate) path: String,
@@ -66,6 +68,11 @@ fn has_extension(path: &str, wanted: &str) -> bool {
 
 /// Every source and document of the repository, in the order of their paths.
 pub(crate) fn tree() -> Vec<File> {
+    static TREE: LazyLock<Vec<File>> = LazyLock::new(read_tree);
+    TREE.clone()
+}
+
+fn read_tree() -> Vec<File> {
     let mut paths = Vec::new();
     for folder in ["src", "tests", "benches", "simulations", "docs"] {
         walk(&root().join(folder), &mut paths);

@@ -72,8 +72,9 @@ fn bytes_one_by_one_are_answered_as_bytes_at_once() {
 fn mutated_streams_never_panic_or_loop() {
     let mut generator = Xoshiro256PlusPlus::seed_from_u64(8);
     let (mut closed, mut open) = (0_u32, 0_u32);
+    let rounds = crate::fuzz::scaled(4_000, 20_000);
     for stream in [JSON, RESP] {
-        for _ in 0..20_000 {
+        for _ in 0..rounds {
             let mut bytes = stream.as_bytes().to_vec();
             let start = generator.random_range(0..bytes.len());
             bytes.drain(..start);
@@ -103,8 +104,8 @@ fn mutated_streams_never_panic_or_loop() {
             }
         }
     }
-    assert!(closed > 1_000, "{closed} closed");
-    assert!(open > 1_000, "{open} open");
+    assert!(closed > rounds / 20, "{closed} closed");
+    assert!(open > rounds / 20, "{open} open");
 }
 
 #[test]

@@ -30,7 +30,7 @@ use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 pub(crate) use redis_server::RedisServer;
 pub(crate) use resp::{Resp, Value};
-pub(crate) use size::{is_full, is_small, rounds, scaled, skip, skip_without};
+pub(crate) use size::{is_full, is_small, rounds, scaled, skip, skip_if_small, skip_without};
 
 /// Timeout for things that should happen at once; generous, so that a slow machine does not fail.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);

@@ -38,6 +38,14 @@ pub(crate) fn sample<T>(cases: Vec<T>, what: &str) -> Vec<T> {
     kept
 }
 
+/// Whether to skip a test that has no small form. If so, says that it is skipped.
+pub(crate) fn skip_if_small() -> bool {
+    if is_small() {
+        skip("it needs PEERAGE_MEDIUM=1");
+    }
+    is_small()
+}
+
 /// Says what the current test leaves out. `eprintln!` would be hidden for a test that passes.
 pub(crate) fn skip(why: &str) {
     let line = format!("SKIPPED {}: {why}\n", std::thread::current().name().unwrap_or("a test"));

@@ -4,18 +4,21 @@
 //! The test is exhaustive, not random. At every step of a run that creates, fills, compacts and
 //! removes segments, and of the recovery after it, it tries every subset of the unsynced directory
 //! changes (which includes every prefix). Source of the idea: Pillai et al., "All File Systems Are
-//! Not Created Equal", OSDI 2014.
+//! Not Created Equal", OSDI 2014. The small size tries a sample of the subsets.
 
 use std::collections::BTreeMap;
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config};
+use crate::fuzz::scaled;
 use crate::hash::Key;
 use crate::store::WalConfig;
 
 const SEGMENT_BYTES: u64 = 4096;
 const PUTS: usize = 60;
 const KEYS: usize = 7;
+/// A prime, so that the sample does not favour one subset.
+const SMALL_STRIDE: usize = 13;
 
 /// For each key, its acknowledged value and the unacknowledged one that it may have instead.
 type Written = BTreeMap<Key, [Option<Vec<u8>>; 2]>;
@@ -67,13 +70,16 @@ fn wrong(disk: MemoryDisk, written: &Written) -> Option<String> {
 }
 
 /// The number of disk states that a power loss can leave, and the error of the first bad one.
-fn enumerate(disk: MemoryDisk) -> (usize, Option<String>) {
-    let (mut count, mut first) = (0, None);
+/// Recovers from one state in `stride`.
+fn enumerate(disk: MemoryDisk, stride: usize) -> (usize, Option<String>) {
+    let (mut count, mut first) = (0_usize, None);
     live(disk, &mut |disk, written| {
         if disk.has_unsynced_names() && first.is_none() {
             for left in disk.after_every_loss_of_power() {
                 count += 1;
-                first = first.take().or_else(|| wrong(left, written));
+                if count.is_multiple_of(stride) {
+                    first = first.take().or_else(|| wrong(left, written));
+                }
             }
         }
     });
@@ -82,7 +88,7 @@ fn enumerate(disk: MemoryDisk) -> (usize, Option<String>) {
 
 #[test]
 fn recovery_loses_nothing_for_any_subset_of_unsynced_directory_entries() {
-    let (count, wrong) = enumerate(MemoryDisk::default());
+    let (count, wrong) = enumerate(MemoryDisk::default(), scaled(SMALL_STRIDE, 1));
     assert_eq!(wrong, None);
     assert!(count > 1_000, "{count} disks");
 }
@@ -91,7 +97,8 @@ fn recovery_loses_nothing_for_any_subset_of_unsynced_directory_entries() {
 /// The first one's unsynced directory changes may be undone together with the second one's.
 #[test]
 fn recovery_with_unsynced_directory_entries_survives_power_loss_at_any_step() {
-    let (mut count, mut first) = (0, None);
+    let stride = scaled(SMALL_STRIDE, 1);
+    let (mut count, mut first) = (0_usize, None);
     live(MemoryDisk::default(), &mut |disk, written| {
         if !disk.has_unsynced_names() || first.is_some() {
             return;
@@ -107,7 +114,9 @@ fn recovery_with_unsynced_directory_entries_survives_power_loss_at_any_step() {
             }
             for left in node.disk.after_every_loss_of_power().into_iter().step_by(3) {
                 count += 1;
-                first = first.take().or_else(|| wrong(left, written));
+                if count.is_multiple_of(stride) {
+                    first = first.take().or_else(|| wrong(left, written));
+                }
             }
         }
     });
@@ -120,6 +129,6 @@ fn recovery_with_unsynced_directory_entries_survives_power_loss_at_any_step() {
 fn a_disk_that_loses_synced_directory_entries_is_detected() {
     let mut disk = MemoryDisk::default();
     disk.fakes_directory_sync = true;
-    let (_, wrong) = enumerate(disk);
+    let (_, wrong) = enumerate(disk, 1);
     assert!(wrong.is_some());
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::disk::MemoryDisk;
 use super::node::{Node, config, partition_of};
+use crate::fuzz::scaled;
 use crate::hash::Key;
 use crate::shard::Seq;
 use crate::store::FileName;
@@ -99,7 +100,8 @@ fn check(disk: MemoryDisk, expected: &State, what: &str) -> (bool, bool) {
     (!damage.is_none(), damage.unnamed)
 }
 
-/// Every offset of every file, but only a sample of the unwritten zeros.
+/// Every offset of every file, but only a sample of the unwritten zeros. The small size has a
+/// third of these.
 fn offsets(disk: &MemoryDisk) -> Vec<(FileName, usize)> {
     let mut offsets = Vec::new();
     for name in disk.file_names() {
@@ -108,7 +110,7 @@ fn offsets(disk: &MemoryDisk) -> Vec<(FileName, usize)> {
         let near = bytes.len().min(used + 100);
         offsets.extend((0..near).chain((near..bytes.len()).step_by(61)).map(|at| (name, at)));
     }
-    offsets
+    offsets.into_iter().step_by(scaled(3, 1)).collect()
 }
 
 #[test]
@@ -126,7 +128,7 @@ fn wal_every_offset_flipped() {
             reported += usize::from(found);
         }
     }
-    assert!(reported > 1_000, "damage was reported {reported} times");
+    assert!(reported > scaled(300, 1_000), "damage was reported {reported} times");
 }
 
 #[test]
@@ -191,7 +193,7 @@ fn wal_every_offset_flipped_after_compaction() {
         let control = node.control.get(&3).is_some_and(|body| *body == b"epoch 1"[..]);
         assert!(control || node.damage.slots == [3], "{what}: a control record is lost");
     }
-    assert!(unknown > 500, "{unknown} damaged records were live");
+    assert!(unknown > scaled(150, 500), "{unknown} damaged records were live");
 }
 
 /// The process ends right after it has acknowledged a batch, so no record follows its group.
