@@ -180,12 +180,10 @@ fn writes_that_never_met_merge_and_survive_a_restore() {
     assert_eq!(listed.collect::<Vec<_>>(), [&json!("p")], "only the concurrent SETs");
     let explained = done(&nodes[1], "explain s --bucket db2 -o table");
     assert!(explained.contains("a set of 2 members") && !explained.contains("sibling"));
-    wait_for("the search to find the set", || {
-        run(&nodes[1], "search lighthouse --bucket db2").1.contains("kept").then_some(())
-    });
-    wait_for("the search to find the split set", || {
-        run(&nodes[1], "search more --bucket db2 -o jsonl").1.contains(r#""key":"l""#).then_some(())
-    });
+    for (query, hit) in [("lighthouse", "kept"), ("more -o jsonl", r#""key":"l""#)] {
+        let search = format!("search {query} --bucket db2");
+        wait_for(&search, || run(&nodes[1], &search).1.contains(hit).then_some(()));
+    }
     for word in words {
         let hits = done(&nodes[1], &format!("search {word} --bucket db2 --fresh -o jsonl"));
         assert_eq!(hits.contains(r#""key":"p""#), word == "compass", "{word}: {hits}");

@@ -270,11 +270,11 @@ fn a_stopped_node_exits_cleanly_and_keeps_everything() {
 #[test]
 fn a_start_without_sidecars_or_with_empty_ones_finds_everything() {
     const KEYS: usize = 7_000;
+    // These keys are all in the first segment, so its index file almost certainly gets the fault.
+    const DEBUGGED: usize = 3_000;
     if skip_if_small() {
         return;
     }
-    // These keys are all in the first segment, so its index file almost certainly gets the fault.
-    const DEBUGGED: usize = 3_000;
     let mut node = Node::new("n1");
     node.options(&["--segment-bytes", "1048576", "--allow-fault-injection"]);
     node.start();
