@@ -305,3 +305,11 @@ fn a_restore_keeps_allow_mult_and_still_replaces_the_keys_of_such_a_bucket() {
         assert_eq!(call(&target[0], &get)["values"], json!(["tea", "milk"]));
     }
 }
+
+#[test]
+fn a_backup_warns_that_it_is_not_limited_to_a_named_bucket() {
+    let (nodes, folder) = (cluster(1, &[]), folder());
+    let file = folder.path().join("backup");
+    let create = ["backup", "create", file.to_str().unwrap(), "--bucket", "db1"];
+    has(&expect_exit(0, &run(&nodes[0], &create)), "every bucket, not only db1");
+}

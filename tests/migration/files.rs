@@ -129,7 +129,7 @@ fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
 
     let flags = ["--value-column", "size", "--bucket", "db1"];
     for (cell, bucket, note) in
-        [("my.photos", "db1", "ignored the column"), ("db2", "db2", "went to")]
+        [("my.photos", "db1", "ignored the column"), ("db2", "db2", "named a bucket")]
     {
         let table = format!("Bucket,Key,Size\n{cell},a,{bucket}\n");
         has(&expect_exit(0, &import(&node, table, &flags)), note);

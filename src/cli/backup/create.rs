@@ -11,7 +11,6 @@ use crate::cli::failure::Failure;
 use crate::cli::output::text::counted;
 use crate::cli::settings::home;
 use crate::tools::backup::create::Backup;
-use crate::tools::backup::status::TIMEOUT_MS;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
@@ -39,7 +38,7 @@ impl Create {
             let text = "a backup on stdout needs a pipe or a file there, and no --output";
             return Err(Failure::Usage(String::from(text)));
         }
-        let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+        let mut client = super::client_for_all_buckets(&self.client)?;
         let backup = Backup { level: self.level.level(), no_snapshot: self.no_snapshot };
         let written = if is_stdout {
             backup.write_stream(&mut client, io::stdout().lock())?

@@ -11,7 +11,6 @@ use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Printer};
 use crate::cli::settings::home;
 use crate::tools::backup::follow::{Added, ContinuousBackup};
-use crate::tools::backup::status::TIMEOUT_MS;
 
 const COLUMNS: &[&str] = &["time_ms", "started_ms", "kind", "keys", "bytes"];
 
@@ -43,7 +42,7 @@ pub(super) struct Follow {
 
 impl Follow {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let mut client = self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+        let mut client = super::client_for_all_buckets(&self.client)?;
         let backup = ContinuousBackup {
             directory: &self.directory,
             interval_ms: self.interval,

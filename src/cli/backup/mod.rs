@@ -8,7 +8,10 @@ mod verify;
 
 use clap::{Args, Subcommand};
 
+use super::client::ClientFlags;
 use super::failure::Failure;
+use crate::tools::backup::status::TIMEOUT_MS;
+use crate::tools::client::Client;
 
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
@@ -52,4 +55,12 @@ impl BackupCommand {
             Action::Restore(command) => command.run(),
         }
     }
+}
+
+/// A named bucket only gets a warning, because `PEERAGE_BUCKET` may be set for other commands.
+fn client_for_all_buckets(flags: &ClientFlags) -> Result<Client, Failure> {
+    if let Some(bucket) = &flags.bucket {
+        eprintln!("warning: a backup holds every bucket, not only {bucket}; `export` copies one");
+    }
+    flags.outside_buckets().client_with_timeout(TIMEOUT_MS)
 }

@@ -60,5 +60,5 @@ pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
 
 #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]
 pub(super) fn cannot_write(error: io::Error) -> Failure {
-    Failure::Failed(format!("cannot write the backup: {error}"))
+    Failure::Failed(format!("cannot write the file: {error}"))
 }

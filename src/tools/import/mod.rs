@@ -252,12 +252,12 @@ impl Import<'_> {
         }
         opened.notes.extend(repeats.notes(opened.source.unit()));
         for (count, name, column, effect) in [
-            (ttls, "ttl", self.options.schema.ttl, "will expire"),
-            (buckets, "bucket", self.options.schema.bucket, "went to a bucket"),
+            (ttls, "ttl", self.options.schema.ttl, "will expire as the column ttl says"),
+            (buckets, "bucket", self.options.schema.bucket, "named a bucket in the column bucket"),
         ] {
             if has_columns && count > 0 && column == Column::Usual {
                 opened.notes.push(format!(
-                    "{} {effect} as the column {name} says; --{name}-column none ignores it",
+                    "{} {effect}; --{name}-column none ignores it",
                     counted(count, "record")
                 ));
             }
