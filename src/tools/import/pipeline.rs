@@ -486,7 +486,9 @@ fn judge(outcome: Result<Answer, Error>) -> Verdict {
             after_ms: error.retry_after_ms(),
             unknown: error.is_unknown(),
         },
-        Some("wrong_token" | "too_many_failures") => Verdict::Stop(error.to_string()),
+        Some("not_authenticated" | "tls_required" | "wrong_token" | "too_many_failures") => {
+            Verdict::Stop(error.to_string())
+        }
         // Every node would return this error, so omit the node's address.
         Some(_) => Verdict::Failed(error.text().to_owned()),
     }
@@ -593,6 +595,19 @@ mod tests {
         });
         assert_eq!((tally.stored, tally.failed), (2, 1));
         assert_eq!(tally.failures.get(&2).map(String::as_str), Some("too long"));
+    }
+
+    #[test]
+    fn a_missing_token_stops_the_import_and_blames_no_line() {
+        let (listener, addr) = listen();
+        let (listener, asked) = (&listener, &Asked::default());
+        let reply = r#"{"ok":false,"error":"no","code":"not_authenticated","outcome":"refused"}"#;
+        let tally = thread::scope(|scope| {
+            scope.spawn(move || serve(listener, 1, asked, |_| Some(reply)));
+            run(&[addr], 1, &[("a", "1"), ("b", "1")])
+        });
+        assert_eq!((tally.stored, tally.failed), (0, 0));
+        assert_eq!(tally.stop.unwrap().line, 1);
     }
 
     #[test]
