@@ -205,6 +205,9 @@ fn the_rust_client_fails_over_to_a_live_node() {
 
 #[test]
 fn the_bench_measures_nodes_of_its_own_and_those_that_run() {
+    if skip_if_small() {
+        return;
+    }
     let measured = cli(&[
         "bench",
         "throughput",

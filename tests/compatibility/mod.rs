@@ -13,7 +13,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::harness::{self, Node, folder, wait_for};
+use crate::harness::{self, Node, folder, skip_if_small, wait_for};
 use crate::membership::tools::{assert_verified, succeed};
 
 /// The script that the recording ran.
@@ -200,6 +200,9 @@ fn assert_feed_resumes(release: &str, node: &Node) {
 
 #[test]
 fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
+    if skip_if_small() {
+        return;
+    }
     for mode in ["masterless", "primary-secondary"] {
         let mut nodes = fixture_nodes("ba1197c", mode, 3);
         // The last write went through n1. As followers, the others have it only as a vote.

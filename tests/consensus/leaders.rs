@@ -59,6 +59,9 @@ fn a_rolling_restart_fails_no_increment_and_repeats_none() {
 
 #[test]
 fn a_primary_with_a_full_disk_steps_down() {
+    if skip_if_small() {
+        return;
+    }
     let Some(disk) = SmallDisk::mount(24) else {
         return skip("mounting a small disk needs root");
     };

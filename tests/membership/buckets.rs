@@ -2,10 +2,13 @@
 
 use serde_json::json;
 
-use crate::harness::{Node, expect_exit, folder, run};
+use crate::harness::{Node, expect_exit, folder, run, skip_if_small};
 
 #[test]
 fn every_live_node_has_a_bucket_change_when_it_returns() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(5, &["--partitions", "16", "--shards", "2"]);
     let mut clients: Vec<_> = nodes.iter().map(Node::json).collect();
     for round in 0..40 {

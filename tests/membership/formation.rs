@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{self, Json, Node, cli, is_full, let_pass, printed, wait_for};
+use crate::harness::{self, Json, Node, cli, is_full, let_pass, printed, skip_if_small, wait_for};
 
 #[test]
 fn three_nodes_in_a_seed_ring_bootstrap_in_every_start_order() {
@@ -25,6 +25,9 @@ fn three_nodes_in_a_seed_ring_bootstrap_in_every_start_order() {
 
 #[test]
 fn five_nodes_in_a_seed_ring_form_one_cluster() {
+    if skip_if_small() {
+        return;
+    }
     let gap = if is_full() { Duration::from_secs(3) } else { Duration::from_millis(100) };
     bootstrap_in_a_ring(&[3, 0, 4, 2, 1], gap);
 }
@@ -193,6 +196,9 @@ fn a_dead_node_is_detected_and_fails_no_request() {
 /// timeout reveals the failure.
 #[test]
 fn a_silent_node_is_detected_and_fails_no_request() {
+    if skip_if_small() {
+        return;
+    }
     check_failover(|node| node.signal("-STOP"));
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value as JsonValue, json};
 
 use crate::harness::json::mismatch;
 use crate::harness::resp::encode;
-use crate::harness::{self, Json, Node, Resp, Value, wait_for};
+use crate::harness::{self, Json, Node, Resp, Value, skip_if_small, wait_for};
 
 #[test]
 fn newline_json_answers_as_its_transcript_says() {
@@ -314,6 +314,9 @@ fn a_client_that_reads_then_writes_keeps_what_another_wrote_meanwhile() {
 
 #[test]
 fn a_batch_over_several_groups_is_whole_but_not_isolated_and_one_tag_makes_it_one_group() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = Node::cluster(5, &[]);
     let mut client = nodes[0].json();
     let items = |prefix: &str| -> Vec<JsonValue> {

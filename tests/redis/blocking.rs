@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::clients::wait_for_blocked;
 use super::{cluster, replies, text};
-use crate::harness::{Node, Resp, Value, now, wait_for};
+use crate::harness::{Node, Resp, Value, now, skip_if_small, wait_for};
 
 /// Sends a command that blocks on `keys`, and returns once its first attempt has found nothing.
 fn block(node: &Node, keys: &str, line: &str) -> Resp {
@@ -73,6 +73,9 @@ fn a_write_through_any_node_ends_the_wait() {
 
 #[test]
 fn clients_that_are_woken_together_are_served_longest_waiter_first() {
+    if skip_if_small() {
+        return;
+    }
     for nodes in [cluster(3, 2), Node::cluster(3, &["--mode", "primary-secondary"])] {
         let mut writer = nodes[0].resp();
         assert_eq!(replies(&mut writer, "LPOP q | XGROUP CREATE s g $ MKSTREAM"), "nil | OK");

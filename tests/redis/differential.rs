@@ -52,21 +52,33 @@ fn five_nodes_answer_as_redis_does() {
 
 #[test]
 fn standalone_mode_answers_as_redis_does() {
+    if skip_if_small() {
+        return;
+    }
     compare(super::order::standalone);
 }
 
 #[test]
 fn a_linearizable_database_answers_as_redis_does() {
+    if skip_if_small() {
+        return;
+    }
     compare(super::order::linearizable);
 }
 
 #[test]
 fn a_primary_and_two_secondaries_answer_as_redis_does() {
+    if skip_if_small() {
+        return;
+    }
     compare(|| Node::cluster(3, &["--mode", "primary-secondary", "--shards", "2"]));
 }
 
 #[test]
 fn collections_with_a_page_for_each_element_answer_as_in_redis() {
+    if skip_if_small() {
+        return;
+    }
     compare(|| Node::cluster(3, &["--collection-page-bytes", "1", "--partitions", "4"]));
 }
 

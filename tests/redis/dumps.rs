@@ -2,7 +2,7 @@
 
 use super::commands::agrees;
 use super::{cluster, command, pipeline, replies, text};
-use crate::harness::{Node, RedisServer, Resp};
+use crate::harness::{Node, RedisServer, Resp, skip_if_small};
 
 /// Each key, the command that adds the element `@` with the number `#`, and the one that reads it.
 const KINDS: [(&str, &str, &str); 7] = [
@@ -30,6 +30,9 @@ fn copy(key: &str, from: &mut Resp, to: &mut Resp) {
 
 #[test]
 fn every_type_travels_from_redis_and_back() {
+    if skip_if_small() {
+        return;
+    }
     let Some(reference) = RedisServer::start_with(&["--sanitize-dump-payload", "yes"]) else {
         return;
     };

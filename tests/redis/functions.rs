@@ -1,7 +1,9 @@
 //! Libraries of functions are stored, replicated and backed up, and behave as in Redis.
 
 use super::{cluster, cluster_with, command, pipeline, replies, text};
-use crate::harness::{Node, RedisServer, Resp, Value, cli, folder, printed, wait_for};
+use crate::harness::{
+    Node, RedisServer, Resp, Value, cli, folder, printed, skip_if_small, wait_for,
+};
 
 /// Sources that cannot be loaded. `%` stands for a first line, `R` for `redis.register_function`,
 /// and `F` for a function.
@@ -30,6 +32,9 @@ fn load(client: &mut Resp, version: i64) {
 
 #[test]
 fn every_shard_runs_the_new_code_once_a_change_is_acknowledged() {
+    if skip_if_small() {
+        return;
+    }
     let nodes = cluster(5, 2);
     let mut clients: Vec<Resp> = nodes.iter().chain(&nodes).map(Node::resp).collect();
     for version in 1..=5 {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::{cluster, command, pipeline, replies, text};
-use crate::harness::{Node, RedisServer, Resp, Value, cli, printed, wait_for};
+use crate::harness::{Node, RedisServer, Resp, Value, cli, printed, skip_if_small, wait_for};
 
 fn primary() -> Vec<Node> {
     Node::cluster(1, &["--mode", "primary-secondary"])
@@ -58,6 +58,9 @@ fn info_counts_the_keys_with_a_ttl_as_redis_does_also_after_a_restart() {
 
 #[test]
 fn a_del_that_is_too_large_to_be_atomic_is_refused_where_del_is_atomic() {
+    if skip_if_small() {
+        return;
+    }
     let (with_primary, masterless) = (primary(), cluster(1, 1));
     let created =
         cli(&["bucket", "create", "one", "--single-partition", "--addr", &masterless[0].addr()]);

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::single_partition::done;
 use super::spanning::{beside, last};
 use super::{cluster, cluster_with, command, pipeline, replies, text};
-use crate::harness::{Node, Resp, Value, wait_for};
+use crate::harness::{Node, Resp, Value, skip_if_small, wait_for};
 
 pub(crate) fn standalone() -> Vec<Node> {
     cluster_with(3, 2, &["--redis-mode", "standalone"])
@@ -31,6 +31,9 @@ fn assert_ascending(client: &mut Resp, reads: &[&str]) {
 
 #[test]
 fn a_linearizable_database_acts_as_one_server() {
+    if skip_if_small() {
+        return;
+    }
     for start in [standalone, linearizable] {
         let nodes = start();
         beside(&nodes, "HSET data old # | HSET data new # | SET flag # | INCR done", |client| {

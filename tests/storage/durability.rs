@@ -43,6 +43,9 @@ fn five_nodes_killed_one_by_one_and_all_at_once_leave_no_partial_batch() {
 /// applied.
 #[test]
 fn other_nodes_finish_the_batch_of_a_dead_coordinator() {
+    if skip_if_small() {
+        return;
+    }
     let mut nodes = Node::cluster(5, &["--shards", "2"]);
     let rounds = rounds(1, 1, 12);
     let mut whole = 0;
