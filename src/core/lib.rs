@@ -14,6 +14,7 @@
 #![cfg_attr(not(feature = "node"), allow(unused, reason = "only a node uses these items"))]
 
 pub mod api;
+pub mod bounds;
 pub mod causality;
 pub mod encoding;
 #[cfg(test)]
