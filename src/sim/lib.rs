@@ -83,6 +83,7 @@ pub use scenario::{
 };
 pub use shrink::{Progress, Shrunk, shrink};
 pub use trace::account::{Account, Checks, Injections};
+pub use trace::excuses::{Cause, Excuses, Harm, Reason};
 pub use trace::payload::{Facts, Parcel, Told};
 pub use trace::tally::Tally;
 pub use trace::{EventId, Lane, MARK_EVENTS, Trace, TraceEvent};

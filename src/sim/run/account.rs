@@ -21,6 +21,9 @@ pub(crate) fn close(world: &mut World) -> Account {
     for (reason, applies) in truth.history.exemptions() {
         books.excuses(reason, applies);
     }
+    let Account { excuses, exemptions, .. } = &mut books.account;
+    excuses.extend(&truth.history.excuses);
+    exemptions.extend(excuses.iter().map(|(reason, ..)| (reason.text, 1)));
     let (options, tally, extras) = (&env.options, env.tally, env.options.log.extras);
     let has_requests = options.clients > 0 || world.scenario.operations() > 0;
     let is_causal = !env.has_primary();

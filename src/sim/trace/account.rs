@@ -12,6 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use peerage_core::hash::Key;
+
+use super::excuses::{Cause, Excuses, FaultLog, Reason};
 use crate::scenario::rehearsal::Warning;
 
 /// Reasons for exemptions that several oracles share.
@@ -63,6 +66,8 @@ pub struct Account {
     pub faults: BTreeMap<&'static str, Injections>,
     /// The number of runs in which an oracle excused something, by the reason.
     pub exemptions: BTreeMap<&'static str, u64>,
+    /// The excuses of one run; empty in a sum.
+    pub excuses: Excuses,
     /// How often an oracle came to each verdict.
     pub verdicts: BTreeMap<&'static str, u64>,
     /// What any run has found doubtful in the scenario file.
@@ -90,6 +95,7 @@ pub struct Injections {
 #[derive(Debug, Default)]
 pub(crate) struct Bookkeeper {
     pub(crate) account: Account,
+    pub(crate) faults: FaultLog,
     /// The invariants whose checks have run, among those that say so themselves.
     pub(crate) checked: BTreeSet<&'static str>,
     pub(crate) skipped: BTreeSet<&'static str>,
@@ -179,6 +185,16 @@ impl Bookkeeper {
     /// Counts one verdict of an oracle.
     pub(crate) fn judge(&mut self, verdict: &'static str) {
         *self.account.verdicts.entry(verdict).or_default() += 1;
+    }
+
+    /// Excuses a violation of `key` if there is a cause, and returns whether there is.
+    pub(crate) fn excuse(&mut self, reason: Reason, key: &Key, cause: Option<Cause>) -> bool {
+        self.account.excuses.grant(reason, Some(key), cause)
+    }
+
+    /// The same for an invariant that is not about keys.
+    pub(crate) fn excuse_keyless(&mut self, reason: Reason, cause: Option<Cause>) -> bool {
+        self.account.excuses.grant(reason, None, cause)
     }
 
     /// Counts an exemption if it `applies`, and returns whether it does.

@@ -12,6 +12,7 @@
 //! does not cause another. Invariant: a cause has a smaller id than its effect.
 
 pub(crate) mod account;
+pub(crate) mod excuses;
 pub(crate) mod journal;
 pub(crate) mod payload;
 pub(crate) mod tally;

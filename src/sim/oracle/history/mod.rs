@@ -36,6 +36,7 @@ use peerage_core::shard::BATCH_LOG_BUCKET;
 
 use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
+use crate::trace::excuses::Excuses;
 use causal_past::join_shown;
 use dots::Dots;
 pub(crate) use reach::{Reach, Read};
@@ -122,6 +123,7 @@ pub struct History {
     forgetful: BTreeSet<Place>,
     /// Keys whose violations are due only to such undetectable loss.
     excused: BTreeSet<Key>,
+    pub(crate) excuses: Excuses,
     /// The earliest time at which a loser expires with its winner.
     first_loser_expiry_ms: Option<u64>,
     /// Whether a write has passed O1 or Q2 only by the event of an empty retry.

@@ -83,7 +83,7 @@ impl World {
         self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts)
             .filter(|_| !self.env.options.log.extras.is_rehearsal);
         let mut is_injected = true;
-        match fault {
+        match fault.clone() {
             Fault::Start(place) => self.start(place),
             Fault::Crash(place) => {
                 is_injected = self.hosts[place].process.is_some();
@@ -135,6 +135,9 @@ impl World {
         self.env.keep_cuts();
         self.truth.sample_health(&self.env, &self.hosts);
         self.layouts.sample(&self.hosts, &mut self.truth);
+        if is_injected {
+            self.env.books.faults.push(&fault, self.env.now_us);
+        }
         is_injected
     }
 }
