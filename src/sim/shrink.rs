@@ -19,6 +19,7 @@ use peerage_core::hash::Key;
 
 use crate::oracle::Violation;
 use crate::run::{find_violation, run};
+use crate::scenario::bounds::Bounds;
 use crate::scenario::faults::Fault;
 use crate::scenario::hardware::{DiskFaults, NetworkFaults};
 use crate::scenario::options::Options;
@@ -335,6 +336,19 @@ impl Search<'_> {
             let mut candidate = self.best.clone();
             cut(&mut candidate.options);
             self.attempt_other(candidate);
+        }
+        self.real_bounds();
+    }
+
+    /// Gives the bounds their real values: all at once, then one by one.
+    fn real_bounds(&mut self) {
+        let mut candidate = self.best.clone();
+        candidate.options.log.extras.bounds = Bounds::default();
+        self.attempt_other(candidate);
+        for (bound, _) in self.best.options.log.extras.bounds.changed() {
+            let mut candidate = self.best.clone();
+            candidate.options.log.extras.bounds.set(bound, bound.real());
+            self.attempt(candidate);
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use peerage_core::bounds::Bound;
 use peerage_sim::{CATALOGUE, Scenario, Shape, Verb};
 
 use crate::limits;
@@ -20,6 +21,11 @@ fn the_page_is_current() {
     let mut page = Page::new("Scenario fields");
     page.section(&file("literals"), "Values");
     settings(&mut page);
+    page.section(&file("bounds"), "`[bounds]`");
+    let bounds = Bound::ALL.iter().map(|it| {
+        [code(it.name()), number(it.real()), number(it.least()), it.about().trim().to_owned()]
+    });
+    page.table(["field", "default", "minimum", "meaning"], bounds);
     page.section(&file("steps"), "Other settings");
     page.section(&file("cluster"), "Pinning a key");
     page.section(&file("sites"), "Sites");

@@ -23,6 +23,8 @@ const LONG_RUN_SEEDS: u64 = 1_000;
 pub(super) struct Ran {
     pub(super) seed: u64,
     hash: Option<u128>,
+    /// The line about small bounds.
+    bounds: String,
     /// Descriptions of the violations.
     pub(super) broken: Vec<String>,
     tally: Tally,
@@ -65,6 +67,7 @@ impl Ran {
             Err(panic) => {
                 return Self {
                     seed,
+                    bounds: String::new(),
                     hash: None,
                     broken: vec![format!("the core panicked: {panic}")],
                     tally: Tally::default(),
@@ -79,6 +82,7 @@ impl Ran {
         let account = outcome.account().clone();
         Self {
             seed,
+            bounds: super::verdict::small_bounds(&outcome),
             hash: Some(outcome.trace.hash()),
             broken: outcome.violations.iter().map(ToString::to_string).collect(),
             tally: outcome.tally,
@@ -105,7 +109,7 @@ impl Ran {
             writeln!(text, "  and {} more", self.broken.len() - 3)
                 .expect("writing to a String cannot fail");
         }
-        text + again
+        text + &self.bounds + again
     }
 }
 

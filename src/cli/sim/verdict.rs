@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::HumanCount;
 use peerage_sim::rehearsal::Keep;
 use peerage_sim::rehearsal::summary::Summary;
-use peerage_sim::{Outcome, OutcomeExt, Scenario, report};
+use peerage_sim::{OptionsExt, Outcome, OutcomeExt, Scenario, report};
 use serde_json::json;
 
 use super::source::Source;
@@ -88,6 +88,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         counted(HumanCount(outcome.acknowledged as u64), "write"),
     )
     .expect("writing to a String cannot fail");
+    text += &small_bounds(outcome);
     for violation in outcome.violations.iter().take(SHOWN_MAX) {
         writeln!(text, "  {}", report::headline(violation))
             .expect("writing to a String cannot fail");
@@ -104,6 +105,15 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
             .expect("writing to a String cannot fail");
     }
     text
+}
+
+/// A line with the bounds that a failed run made small, if there are any.
+pub(super) fn small_bounds(outcome: &Outcome) -> String {
+    let bounds = outcome.scenario.options.small_bounds();
+    if bounds.is_empty() || outcome.violations.is_empty() {
+        return String::new();
+    }
+    format!("  bounds:  {}\n", bounds.join(", "))
 }
 
 /// The verdict as JSON.

@@ -7,8 +7,6 @@ mod admin;
 mod run;
 pub mod what_if;
 
-use peerage_core::planted;
-
 pub use crate::report::summary;
 use crate::run::{Outcome, warnings};
 use crate::scenario::OptionsExt;
@@ -47,7 +45,8 @@ impl Rehearsal {
     }
 
     pub(crate) fn world(&self, keeps_trace: bool) -> World {
-        let mut world = World::new(self.scenario.clone(), keeps_trace);
+        let mut world =
+            self.scenario.options.in_force(|| World::new(self.scenario.clone(), keeps_trace));
         if !self.uses_redis() {
             world.env.trace.journal = Journal::of_typed_clients(&self.scenario, &self.lines);
         }
@@ -59,7 +58,7 @@ impl Rehearsal {
     }
 
     fn execute(&self, mut world: World) -> Result<Outcome, ParseError> {
-        planted::with(self.scenario.options.bug(), || {
+        self.scenario.options.in_force(|| {
             if self.uses_redis() {
                 run::run_phases(&mut world, self)?;
             } else {

@@ -11,10 +11,10 @@ pub(crate) mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use peerage_core::bounds;
 use peerage_core::hash::Key;
 use peerage_core::marks::{self, Marks};
 use peerage_core::ordering::OrderBy;
-use peerage_core::planted;
 
 use crate::checks::growth::check_full_join;
 use crate::checks::purges::await_purges;
@@ -27,7 +27,7 @@ use crate::clients::{Clients, SCENARIO};
 use crate::machines::events::Planned;
 use crate::machines::{Process, SimEvent};
 use crate::oracle::{GroundTruth, Violation};
-use crate::scenario::{Action, Answered, Expectation, OptionsExt, Place, Scenario, Step};
+use crate::scenario::{Action, Answered, Expectation, Place, Scenario, Step};
 use crate::text::at_line;
 use crate::trace::Trace;
 use crate::trace::tally::Tally;
@@ -88,7 +88,7 @@ impl World {
 ///
 /// When its options name a bug in a build that has none.
 pub fn run(scenario: Scenario, keep_trace: bool) -> Outcome {
-    planted::with(scenario.options.bug(), || execute(World::new(scenario, keep_trace)))
+    scenario.options.clone().in_force(|| execute(World::new(scenario, keep_trace)))
 }
 
 /// Runs a scenario whose clients an application drives. Also returns the application and the final
@@ -97,17 +97,19 @@ pub(crate) fn run_with(
     scenario: Scenario,
     driver: Driver,
 ) -> (Outcome, Driver, BTreeMap<Key, Vec<Bytes>>) {
-    let mut world = World::new(scenario, false);
-    world.driver = Some(driver);
-    run_phases(&mut world);
-    let driver = world.driver.take().expect("the world keeps its driver");
-    let values = std::mem::take(&mut world.truth.final_values);
-    (into_outcome(world), driver, values)
+    bounds::with(&scenario.options.log.extras.bounds.changed(), || {
+        let mut world = World::new(scenario, false);
+        world.driver = Some(driver);
+        run_phases(&mut world);
+        let driver = world.driver.take().expect("the world keeps its driver");
+        let values = std::mem::take(&mut world.truth.final_values);
+        (into_outcome(world), driver, values)
+    })
 }
 
 /// Runs a scenario until it violates `invariant`, and returns that violation, if any.
 pub(crate) fn find_violation(scenario: Scenario, invariant: &'static str) -> Option<Violation> {
-    let violations = planted::with(scenario.options.bug(), || {
+    let violations = scenario.options.clone().in_force(|| {
         let mut world = World::new(scenario, false);
         world.wanted = Some(invariant);
         execute(world).violations

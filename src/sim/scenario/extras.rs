@@ -3,8 +3,10 @@
 //! [`Options`] is public and exhaustive, so it cannot gain fields. It reaches these through
 //! `log.extras`.
 
-use peerage_core::planted::{AnyBug, ExtraBug};
+use peerage_core::bounds;
+use peerage_core::planted::{self, AnyBug, ExtraBug};
 
+use super::bounds::Bounds;
 use super::hardware::Costs;
 use super::options::Options;
 use super::pin::Pin;
@@ -15,6 +17,8 @@ use super::sites::{IndexSet, Sites};
 pub struct Extras {
     /// The planted bug, if `Options::planted` cannot name it.
     planted: Option<ExtraBug>,
+    /// The timeouts and table sizes of the core.
+    pub(crate) bounds: Bounds,
     /// The rate of successful operations that the random clients try to reach; 0 means none.
     pub(crate) catch_up_per_s: u64,
     /// Whether clients leave out most of the requests that test little (`clients/pace.rs`).
@@ -99,6 +103,13 @@ pub struct Extras {
     pub(crate) old_level: u8,
 }
 
+impl Options {
+    /// Runs `act` with the bounds and the planted bug of these options in force.
+    pub(crate) fn in_force<T>(&self, act: impl FnOnce() -> T) -> T {
+        bounds::with(&self.log.extras.bounds.changed(), || planted::with(self.bug(), act))
+    }
+}
+
 #[easy_ext::ext(OptionsExt)]
 pub impl Options {
     fn extras_mut(&mut self) -> &mut Extras {
@@ -119,6 +130,12 @@ pub impl Options {
             || self.log.extras.flooders > 0
             || self.log.extras.spanning > 0
             || others != [0; 7]
+    }
+
+    /// The bounds that are smaller than in a real node, each as `name = value`.
+    fn small_bounds(&self) -> Vec<String> {
+        let changed = self.log.extras.bounds.changed();
+        changed.iter().map(|(bound, value)| format!("{} = {value}", bound.name())).collect()
     }
 
     /// The planted bug.

@@ -19,6 +19,7 @@ use peerage_core::api::{Capability, Mode};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::bounds::Bounds;
 use super::hardware::{Costs, SLOW_DISK_US};
 use super::options::Options;
 use super::{OptionsLevelExt, Place, Scenario};
@@ -119,6 +120,7 @@ pub impl Scenario {
         options.draw_spanning();
         options.draw_reloads();
         options.draw_available();
+        options.log.extras.bounds = Bounds::draw(seed);
         Self::of(format!("random seed {seed}"), options)
     }
 }

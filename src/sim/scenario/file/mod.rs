@@ -4,6 +4,7 @@
 //! numbers. Serialising is its inverse, so scenarios round-trip. docs/scenario-fields.md is
 //! generated from the headers and tables of this folder.
 
+mod bounds;
 mod check;
 mod cluster;
 mod commands;

@@ -90,7 +90,7 @@ use super::fields::{Fields, Parser, Value};
 use super::literals::{self, TIME_US_MAX};
 use super::nodes::{NodeNames, listed};
 use super::prompt::{RESUME, SYNONYMS};
-use super::{ParseError, check, commands, settings, sites, spans};
+use super::{ParseError, bounds, check, commands, settings, sites, spans};
 use crate::scenario::faults::{Area, CATALOGUE, Fault, Kind, Part, Shape};
 use crate::scenario::options::Options;
 use crate::scenario::ordered::{Conditional, Verb};
@@ -169,6 +169,7 @@ pub(super) fn rehearsal<'t>(
     if let Some(bug) = bug.and_then(AnyBug::from_name) {
         options.plant(bug);
     }
+    options.log.extras.bounds = bounds::read(parser, &mut top);
     let level = sections(parser, &mut top, &mut options);
     let mut reader = Reader::new(parser, &mut top, &mut options, level);
     if let Some((needed, setting)) = options.missing_level() {

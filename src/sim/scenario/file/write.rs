@@ -43,6 +43,11 @@ pub(super) fn scenario(scenario: &Scenario) -> String {
                 .expect("writing to a String cannot fail");
         }
     }
+    let bounds = scenario.options.small_bounds();
+    if !bounds.is_empty() {
+        write!(text, "\n[bounds]\n{}\n", bounds.join("\n"))
+            .expect("writing to a String cannot fail");
+    }
     text.push_str(&sites::written(scenario.options.sites()));
     for step in &scenario.steps {
         write!(text, "\n[[step]]\n{}", step_lines(step, scenario))
