@@ -130,7 +130,8 @@ impl Trial {
     /// Whether the application's check passed and Peerage's invariants held. The application's
     /// check is ignored if disk faults destroyed every copy of some write.
     pub fn passed(&self) -> bool {
-        let is_fair = self.outcome.tally.excused_keys == 0;
+        let mut excuses = self.outcome.trace.account.excuses.iter();
+        let is_fair = !excuses.any(|(reason, ..)| reason.is_of_lost_data());
         self.outcome.violations.is_empty() && (self.verdict.is_ok() || !is_fair)
     }
 }

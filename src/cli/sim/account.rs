@@ -35,19 +35,20 @@ pub(super) fn tables(account: &Account) -> String {
     if !account.exemptions.is_empty() {
         rows.push(format!("\n  {:>8}  exemption", "in runs"));
     }
-    rows.extend(account.exemptions.iter().map(|(reason, runs)| format!("  {runs:8}  {reason}")));
+    rows.extend(account.exemptions.iter().map(|(reason, runs)| {
+        let label = if account.losses.contains(reason) { "LOST: " } else { "" };
+        format!("  {runs:8}  {label}{reason}")
+    }));
     format!("\n{}\n{}{}", rows.join("\n"), warnings(account), missed_faults(account))
 }
 
 /// What one run has left out; empty if it has left out nothing.
 pub(super) fn gaps(account: &Account) -> String {
-    let excused = account.exemptions.keys().copied().map(String::from).collect();
     let mut text = warnings(account) + &missed_faults(account);
-    for (name, items) in [("not checked", account.skipped_subjects()), ("excused", excused)] {
-        if !items.is_empty() {
-            writeln!(text, "  {name}: {}", items.join("; "))
-                .expect("writing to a String cannot fail");
-        }
+    let skipped = account.skipped_subjects();
+    if !skipped.is_empty() {
+        writeln!(text, "  not checked: {}", skipped.join("; "))
+            .expect("writing to a String cannot fail");
     }
     text
 }
@@ -70,6 +71,7 @@ pub(super) fn json(account: &Account) -> Value {
         "invariants": account.invariants,
         "faults": account.faults,
         "exemptions": account.exemptions,
+        "losses": account.losses,
         "verdicts": account.verdicts,
         "warnings": account.warnings.iter().map(ToString::to_string).collect::<Vec<_>>(),
     })

@@ -120,9 +120,12 @@ fn values(summary: &Summary<'_>) -> String {
     if summary.keys > lines.len() {
         lines.push(format!("  and {} more\n", summary.keys - lines.len()));
     }
-    let lost =
-        summary.lost_writes.map(|it| format!("; {} lost", counted(it, "acknowledged write")));
-    let (keys, lost) = (counted(summary.keys, "key"), lost.unwrap_or_default());
+    let lost = match summary.lost_writes {
+        Some(lost) => format!("; {} lost from the disks", counted(lost, "acknowledged write")),
+        None if summary.may_have_lost_writes => String::from("; lost writes cannot be ruled out"),
+        None => String::new(),
+    };
+    let keys = counted(summary.keys, "key");
     format!(
         "\nfinal values: {keys}, {} with siblings{lost}\n{}",
         summary.keys_with_siblings,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use indicatif::{HumanCount, HumanDuration};
 use peerage_core::marks::Marks;
 use peerage_core::ordering::CollectMap;
+use peerage_sim::report::verdict::{self, Class};
 use peerage_sim::{Account, OutcomeExt, Tally};
 use serde_json::json;
 
@@ -27,6 +28,9 @@ pub(super) struct Ran {
     bounds: String,
     /// Descriptions of the violations.
     pub(super) broken: Vec<String>,
+    /// The class of the worst one.
+    class: Option<Class>,
+    has_excused_losses: bool,
     tally: Tally,
     acknowledged: u64,
     contended: u64,
@@ -42,6 +46,9 @@ pub(super) struct Summary {
     jobs: usize,
     seeds: u64,
     broken: Vec<(u64, String)>,
+    /// The class of the worst violation of each of those seeds.
+    classes: Vec<Class>,
+    seeds_with_losses: u64,
     events: u64,
     operations: u64,
     unknown: u64,
@@ -70,6 +77,8 @@ impl Ran {
                     bounds: String::new(),
                     hash: None,
                     broken: vec![format!("the core panicked: {panic}")],
+                    class: Some(Class::Safety),
+                    has_excused_losses: false,
                     tally: Tally::default(),
                     acknowledged: 0,
                     contended: 0,
@@ -85,6 +94,8 @@ impl Ran {
             bounds: super::verdict::small_bounds(&outcome),
             hash: Some(outcome.trace.hash()),
             broken: outcome.violations.iter().map(ToString::to_string).collect(),
+            class: Class::worst(&outcome),
+            has_excused_losses: verdict::has_excused_losses(&outcome),
             tally: outcome.tally,
             acknowledged: outcome.acknowledged as u64,
             contended: outcome.contended as u64,
@@ -120,6 +131,8 @@ impl Summary {
             jobs,
             seeds: 0,
             broken: Vec::new(),
+            classes: Vec::new(),
+            seeds_with_losses: 0,
             events: 0,
             operations: 0,
             unknown: 0,
@@ -140,6 +153,8 @@ impl Summary {
     /// Adds one seed.
     pub(super) fn add(&mut self, ran: Ran) {
         self.seeds += 1;
+        self.classes.extend(ran.class);
+        self.seeds_with_losses += u64::from(ran.has_excused_losses);
         self.events += ran.tally.events;
         self.operations += ran.tally.operations;
         self.unknown += ran.tally.unknown;
@@ -181,6 +196,8 @@ impl Summary {
         let mut row = |name: &str, value: String| {
             writeln!(text, "  {name:20} {value}").expect("writing to a String cannot fail");
         };
+        row("violations", Class::counts(&self.classes));
+        row("excused losses", format!("in {}", counted(self.seeds_with_losses, "seed")));
         row("virtual time", HumanDuration(Duration::from_micros(self.virtual_us)).to_string());
         row("events", self.of_all(self.events));
         row("operations", self.of_all(self.operations));
@@ -232,8 +249,12 @@ impl Summary {
 
     /// The summary as JSON.
     pub(super) fn json(&self) -> String {
-        let violations: Vec<_> =
-            self.broken.iter().map(|(seed, text)| json!({ "seed": seed, "text": text })).collect();
+        let violations: Vec<_> = self
+            .broken
+            .iter()
+            .zip(&self.classes)
+            .map(|((seed, text), class)| json!({ "seed": seed, "class": class, "text": text }))
+            .collect();
         let planned: BTreeMap<_, _> =
             self.account.faults.iter().map(|(name, it)| (name, it.planned)).collect_map();
         let object = json!({
@@ -250,6 +271,7 @@ impl Summary {
             "outcome_unknown": self.unknown,
             "contended_keys": self.contended,
             "excused_keys": self.excused,
+            "seeds_with_excused_losses": self.seeds_with_losses,
             "messages": self.messages,
             "processes_ended": self.ended,
             "faults": planned,
@@ -262,7 +284,7 @@ impl Summary {
         format!("{object}\n")
     }
 
-    /// Excused keys, whose loss no node could have detected, as a share of the contended keys.
+    /// The keys with an excused loss, as a share of the contended keys.
     fn excused_share(&self) -> String {
         let parts = self.excused.saturating_mul(10_000) / self.contended.max(1);
         format!("{} ({}.{:02} % of those)", HumanCount(self.excused), parts / 100, parts % 100)

@@ -7,6 +7,7 @@ use clap::Args;
 use indicatif::HumanCount;
 use peerage_sim::rehearsal::Keep;
 use peerage_sim::rehearsal::summary::Summary;
+use peerage_sim::report::verdict::{self, Class};
 use peerage_sim::{OptionsExt, Outcome, OutcomeExt, Scenario, report};
 use serde_json::json;
 
@@ -97,6 +98,7 @@ pub(super) fn text(source: &Source, outcome: &Outcome) -> String {
         writeln!(text, "  and {} more", outcome.violations.len() - SHOWN_MAX)
             .expect("writing to a String cannot fail");
     }
+    text.extend(verdict::lines(outcome).iter().flat_map(|line| ["  ", line, "\n"]));
     text += &account::gaps(outcome.account());
     text.extend(Summary::of(outcome).as_ref().map(clients::text));
     if !outcome.violations.is_empty() && !source.uses_redis() {
@@ -123,7 +125,12 @@ pub(super) fn json(outcome: &Outcome) -> String {
         .iter()
         .map(|violation| {
             let key = String::from_utf8_lossy(&violation.key.bytes);
-            json!({ "invariant": violation.invariant, "key": key, "text": violation.text })
+            json!({
+                "invariant": violation.invariant,
+                "class": Class::of(violation),
+                "key": key,
+                "text": violation.text,
+            })
         })
         .collect();
     let object = json!({
@@ -138,6 +145,7 @@ pub(super) fn json(outcome: &Outcome) -> String {
         "acknowledged_writes": outcome.acknowledged,
         "contended_keys": outcome.contended,
         "account": account::json(outcome.account()),
+        "excuses": verdict::excuses(outcome),
         "clients": Summary::of(outcome),
     });
     format!("{object}\n")
@@ -150,7 +158,8 @@ pub(super) fn panicked(source: &Source, name: &str, seed: u64, panic: &str) -> S
 
 /// The JSON verdict of a run in which the core panicked; the panic is listed as a violation.
 pub(super) fn panicked_json(name: &str, seed: u64, panic: &str) -> String {
-    let violation = json!({ "invariant": "no_panic", "key": "", "text": panic });
+    let violation =
+        json!({ "invariant": "no_panic", "class": Class::Safety, "key": "", "text": panic });
     let object = json!({ "name": name, "seed": seed, "held": false, "violations": [violation] });
     format!("{object}\n")
 }

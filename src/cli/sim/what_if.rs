@@ -222,6 +222,7 @@ fn losses(finding: &Finding) -> Vec<String> {
         .map(|(name, count)| format!("{} if {name} never returns", counted(count, "write")));
     let (lost, conflicts) = (finding.lost_writes, finding.keys_with_siblings);
     let lost = (lost > 0).then(|| counted(lost, "acknowledged write"));
+    let lost = lost.or_else(|| finding.may_have_lost_writes.then(|| String::from("unknown")));
     let conflicts =
         (conflicts > 0).then(|| format!("{} left with siblings", counted(conflicts, "key")));
     lost.into_iter().chain(exposed).chain(conflicts).collect()

@@ -15,9 +15,11 @@ use crate::clients::SCENARIO;
 use crate::machines::Host;
 use crate::scenario::{Expectation, Place};
 use crate::text::{at_line, span};
+use crate::trace::excuses::Reason;
 use crate::world::World;
 
 const EQUAL: &str = "C1 replicas that were read are equal";
+const UNREAD: Reason = Reason::delay("a key that only corrupt disks hold waited for a read");
 /// Time limit for convergence after the last fault.
 const HEALING_US: u64 = 30_000_000;
 /// Time limit for values to expire and be purged.
@@ -145,17 +147,20 @@ pub(crate) fn check_converged(world: &mut World) {
     let (expired, others): (Vec<_>, Vec<_>) =
         others.into_iter().partition(|(key, _)| agree_but_for_expired(copies(world, key), now_ms));
     report_all(world, EQUAL, others);
-    await_equality(world, "replicas were purging the loser of an expired value", expired);
+    await_equality(world, "C1 replicas were purging the loser of an expired value", expired);
     // Each replica purges metadata at its own time, so the comparison may fall between two purges.
-    await_equality(world, "replicas were purging an absent key", purging);
+    await_equality(world, "C1 replicas were purging an absent key", purging);
     // A sweep may correct a tally after the last read, and only anti-entropy spreads that write.
-    await_equality(world, "a corrected tally was still spreading", swept);
+    await_equality(world, "C1 a corrected tally was still spreading", swept);
 }
 
 /// Gives background work the time to remove these differences, and reports those that stay.
-fn await_equality(world: &mut World, excuse: &'static str, mut awaited: Vec<(Key, String)>) {
+fn await_equality(world: &mut World, verdict: &'static str, mut awaited: Vec<(Key, String)>) {
     let end_us = world.env.now_us + METADATA_US;
-    while world.env.books.excuses(excuse, !awaited.is_empty()) && world.env.now_us < end_us {
+    if !awaited.is_empty() {
+        world.env.books.judge(verdict);
+    }
+    while !awaited.is_empty() && world.env.now_us < end_us {
         world.run_until(world.env.now_us + POLL_US);
         let mut left = differences(world, true);
         left.retain(|(key, _)| awaited.iter().any(|(other, _)| other == key));
@@ -230,15 +235,16 @@ fn differences(world: &mut World, were_read: bool) -> Vec<(Key, String)> {
             });
             held
         };
-        // If a record is too corrupt to name its key and no other replica holds that key, it
-        // stays reported as damaged until a client asks for the key.
-        let is_lost = |place: &Place| truth.budget.damaged.contains(place);
-        let is_absent = |place: &Place| is_lost(place) || held(place).is_empty();
-        if !were_read && places.iter().any(is_lost) && places.iter().all(is_absent) {
-            continue;
-        }
         let Some(first) = places.first().map(held) else { continue };
         if let Some(other) = places.iter().find(|place| held(place) != first) {
+            // If a record is too corrupt to name its key and no other replica holds that key, it
+            // stays reported as damaged until a client asks for the key.
+            let holders = places.iter().filter(|place| !held(place).is_empty());
+            let faults: Option<Vec<_>> = holders.map(|&place| truth.corruption(place)).collect();
+            let cause = faults.and_then(|mut faults| faults.pop()).filter(|_| !were_read);
+            if env.books.excuse(UNREAD, key, cause) {
+                continue;
+            }
             let text =
                 format!("{} and {}", holding(places[0], &first), holding(*other, &held(other)));
             found.push((key.clone(), text));

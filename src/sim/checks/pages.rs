@@ -15,6 +15,7 @@ use peerage_core::shard::{PAGE_BUCKET, UNDO_BUCKET};
 
 use super::converged::await_early_purges;
 use crate::scenario::Place;
+use crate::trace::excuses::{Cause, LOST_WRITE};
 use crate::world::World;
 
 const NO_PAGE_LOST: &str = "G1 no page is lost";
@@ -47,15 +48,17 @@ pub(crate) fn await_collection(world: &mut World, copying_us: u64) {
             remaining_defect(world, COLLECTING_US);
         }
     }
-    if let Some((invariant, text)) = first_defect(world) {
+    let mut loss = None;
+    if let Some((invariant, text)) = first_defect(world, &mut loss) {
         world.truth.violate(invariant, text);
     }
+    world.env.books.excuse_keyless(LOST_WRITE, loss);
 }
 
 fn remaining_defect(world: &mut World, limit_us: u64) -> Option<(&'static str, String)> {
     let end_us = world.env.now_us + limit_us;
     loop {
-        let defect = first_defect(world)?;
+        let defect = first_defect(world, &mut None)?;
         if world.env.now_us >= end_us {
             return Some(defect);
         }
@@ -63,9 +66,10 @@ fn remaining_defect(world: &mut World, limit_us: u64) -> Option<(&'static str, S
     }
 }
 
-fn first_defect(world: &World) -> Option<(&'static str, String)> {
+/// `loss` is set to the fault that excuses a defect.
+fn first_defect(world: &World, loss: &mut Option<Cause>) -> Option<(&'static str, String)> {
     let mut copies = BTreeMap::new();
-    (0..world.hosts.len()).find_map(|place| defect(world, place, &mut copies))
+    (0..world.hosts.len()).find_map(|place| defect(world, place, &mut copies, loss))
 }
 
 /// `copies` has the pages of the replicas that were checked before.
@@ -73,6 +77,7 @@ fn defect(
     world: &World,
     place: Place,
     copies: &mut BTreeMap<(u16, PageId), Bytes>,
+    loss: &mut Option<Cause>,
 ) -> Option<(&'static str, String)> {
     let (host, name) = (&world.hosts[place], place + 1);
     let layout = host.layout()?;
@@ -99,13 +104,12 @@ fn defect(
         }
     }
     // The only copy of a record may have been destroyed.
-    let is_beyond_repair = |partition| {
+    let damage_of_all = |partition| {
         let places = layout.replica_set(partition).iter().map(|node| world.hosts.places.get(node));
-        places.flatten().all(|place| world.truth.budget.damaged.contains(place))
+        let faults = places.flatten().map(|&place| world.truth.last_damage(place));
+        faults.collect::<Option<Vec<_>>>()?.pop()
     };
-    partitions.retain(|&partition, _| {
-        layout.replica_set(partition).contains(&host.node) && !is_beyond_repair(partition)
-    });
+    partitions.retain(|&partition, _| layout.replica_set(partition).contains(&host.node));
     partitions.into_iter().find_map(|(PartitionId(partition), stored)| {
         let mut pages = stored.pages.iter();
         let other = pages.find(|(id, page)| {
@@ -114,6 +118,10 @@ fn defect(
         let other =
             other.map(|(id, _)| (NO_PAGE_LOST, format!("{id:?} differs from another copy")));
         let (invariant, text) = stored.defect().or(other)?;
+        if let Some(cause) = damage_of_all(PartitionId(partition)) {
+            *loss = Some(cause);
+            return None;
+        }
         Some((invariant, format!("in partition {partition} of n{name}, {text}")))
     })
 }

@@ -23,9 +23,11 @@ use crate::oracle::late_replies::{
 use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
 use crate::scenario::Request;
 use crate::scenario::hardware::SLOW_DISK_US;
+use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
 
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
+const CATCH_UP: Reason = Reason::delay("a read waited for a voter to catch up");
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
@@ -145,8 +147,7 @@ impl SentWrite {
         known: &str,
     ) -> Option<Prepared> {
         let Self { key, ids, .. } = &self;
-        let is_excused = ids.iter().any(|&id| io.truth.history.is_write_lost(id));
-        if known == "not_applied" && !is_excused {
+        if known == "not_applied" && !self.excuse(io.truth) {
             io.env.tally.not_applied += 1;
             if fate == Fate::Acknowledged {
                 let text = String::from("an acknowledged write is reported as never applied");
@@ -165,11 +166,16 @@ impl SentWrite {
         None
     }
 
+    /// Excuses a wrong outcome if a fault has destroyed an event of the write.
+    fn excuse(&self, truth: &mut GroundTruth) -> bool {
+        let cause = self.ids.iter().find_map(|&id| truth.history.loss_of_write(id));
+        truth.history.excuse(LOST_WRITE, &self.key, cause)
+    }
+
     /// Checks the reply to such a resend. The history already has the write as refused, and checks
     /// that its value never appears.
     pub(super) fn on_resent(&self, truth: &mut GroundTruth, fate: Fate) {
-        let is_excused = self.ids.iter().any(|&id| truth.history.is_write_lost(id));
-        if fate == Fate::Acknowledged && !is_excused {
+        if fate == Fate::Acknowledged && !self.excuse(truth) {
             let text = String::from("a write was reported as never applied, and was applied later");
             truth.history.violate(TRUE, &self.key, text);
         }
@@ -211,8 +217,11 @@ pub(crate) fn retry_if_delayed(
     if !is_of_checker || !is_late || env.now_us >= truth.retries.until_us {
         return false;
     }
-    let waits = || matches!(kind, Kind::Read { key, .. } if awaits_catch_up(truth, hosts, key));
-    if !is_slow && !env.books.excuses("a read waited for a voter to catch up", waits()) {
+    let cause = Cause::new("a catch-up after healing", env.now_us..=truth.retries.until_us);
+    let mut waits = |key: &Key| {
+        env.books.excuse(CATCH_UP, key, awaits_catch_up(truth, hosts, key).then_some(cause))
+    };
+    if !is_slow && !matches!(kind, Kind::Read { key, .. } if waits(key)) {
         return false;
     }
     let request = match kind {

@@ -5,7 +5,7 @@
 pub(crate) const UNIX_MS_START: u64 = 1_767_225_600_000;
 
 /// A wall clock.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WallClock {
     /// Offset from true time, in milliseconds.
     pub(crate) skew_ms: i64,
@@ -35,6 +35,21 @@ impl WallClock {
         };
         let right = UNIX_MS_START + seen_us / 1_000;
         right.saturating_add_signed(self.skew_ms + self.gained_ms(seen_us))
+    }
+
+    /// By how much the clock is ahead of the true time.
+    pub(crate) fn ahead_us(&self, now_us: u64) -> u64 {
+        self.unix_ms(now_us).saturating_sub(Self::default().unix_ms(now_us)).saturating_mul(1_000)
+    }
+
+    /// The largest error between two times. It lies at one of them, or at the end of a freeze.
+    pub(crate) fn largest_error_us(&self, from_us: u64, to_us: u64) -> u64 {
+        let thaw_us = self.frozen.map_or(from_us, |(_, until_us)| until_us);
+        let times_us = [from_us, thaw_us.saturating_sub(1), thaw_us, to_us];
+        let errors_ms = times_us
+            .map(|at_us| at_us.clamp(from_us, to_us))
+            .map(|at_us| self.unix_ms(at_us).abs_diff(Self::default().unix_ms(at_us)));
+        errors_ms.into_iter().max().unwrap_or(0).saturating_mul(1_000)
     }
 
     fn gained_ms(&self, now_us: u64) -> i64 {

@@ -13,6 +13,7 @@ use crate::machines::Hosts;
 use crate::machines::process::pending_calls::Statement;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
+use crate::trace::excuses::Reason;
 
 /// The number of durable copies that a write's reply reports.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -24,6 +25,7 @@ pub(crate) struct Acks {
 }
 
 const O1: &str = "O1 nothing is sent before it is durable";
+const DESTROYED_HINT: Reason = Reason::anomaly("a fault destroyed a hint before the reply arrived");
 
 /// Checks a claim of a message that is about to leave a node.
 pub(crate) fn check_statement(
@@ -168,11 +170,13 @@ pub(crate) fn check_acknowledged(
         };
         is_enough(&(count(&[dot]).0, places.clone().filter(had_hint).count()))
     };
+    let cause = truth.history.dots_of(id).filter(|&dot| had_enough_hints(dot)).find_map(|dot| {
+        let mut hit = places.clone().filter(|&at| truth.ledger.had_kept_before_fault(at, key, dot));
+        hit.find_map(|place| truth.last_damage(place))
+    });
     if is_empty_retry() {
-        truth.history.has_counted_empty_retry = true;
-    } else if truth.history.dots_of(id).any(had_enough_hints) {
-        truth.history.has_counted_destroyed_hint = true;
-    } else {
+        truth.history.excuse_empty_retry(id);
+    } else if !truth.history.excuse(DESTROYED_HINT, key, cause) {
         let text = format!(
             "write {} was acknowledged (replicas: {home}, fallbacks: {fallback}), but the \
              copies on disk are {copies:?}",
@@ -209,7 +213,7 @@ pub(crate) fn check_acknowledged_in_sites(
         let retries = dots.iter().flat_map(|&it| truth.history.empty_retries(partition, &key, it));
         let copies = retries.map(|retry| count(&[retry])).fold(copies, usize::max);
         if copies > replicas / 2 {
-            truth.history.has_counted_empty_retry = true;
+            truth.history.excuse_empty_retry(id);
         } else {
             let text = format!(
                 "write {} was acknowledged, but is on {copies} of the {replicas} replicas in {}",
@@ -261,9 +265,10 @@ mod tests {
                 truth.ledger.keep(2, &Key::plain("hint"), &hint);
             }
             truth.ledger.replace(2, hosts[2].node, &SimDisk::default());
+            truth.damages.note_loss("wipe", 2, 0);
             check_acknowledged(truth, hosts, &key, id, (true, 0), Some(Acks { home: 1, fallback }));
             assert_eq!(truth.history.violations().is_empty(), is_accepted);
-            assert_eq!(truth.history.has_counted_destroyed_hint, is_accepted);
+            assert_eq!(truth.history.excuses.iter().any(|it| it.0 == DESTROYED_HINT), is_accepted);
 
             // The wiped node itself may no longer claim the hint.
             let claim = Statement::Kept(truth.partition(&key), key, hint.dots);

@@ -44,17 +44,11 @@ pub(crate) struct Health {
     /// For each site whose nodes and inner links are all healthy: since when, and the sum of its
     /// process incarnations.
     healthy_sites: [Option<(u64, u64)>; SITES_MAX],
-    /// An upper bound on the error of any wall clock so far.
-    pub(crate) clock_error_us: u64,
 }
 
 impl Health {
     pub(crate) fn of(&self, place: Place) -> Condition {
         self.nodes[place].1
-    }
-
-    pub(crate) fn add_clock_error(&mut self, error_us: u64) {
-        self.clock_error_us = self.clock_error_us.saturating_add(error_us);
     }
 
     pub(crate) fn is_degraded(&self) -> bool {

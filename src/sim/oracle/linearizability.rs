@@ -10,7 +10,12 @@ use bytes::Bytes;
 use peerage_core::hash::Key;
 use peerage_core::ordering::OrderBy;
 
+use super::History;
+use super::clocks::{Clocks, MISJUDGED_EXPIRY};
 use super::order::{Specification, Timing};
+
+/// A search that fails is slow, so one that only decides whether an excuse is needed ends early.
+const STRICT_STATES_PER_CALL: usize = 50;
 
 /// One operation of a client, with all its attempts.
 #[derive(Clone, Debug)]
@@ -73,12 +78,13 @@ struct Search<'a> {
     /// Calls with an unknown outcome. Those that do the same are interchangeable, so they form one
     /// class and are used in the order of their beginning.
     unknown: Vec<UnknownCalls>,
-    clocks_agree: bool,
+    /// `None` if no clock counts as wrong.
+    clocks: Option<&'a Clocks>,
 }
 
-/// The keys whose calls have no valid order, each with a description. If `clocks_agree` is false,
-/// any operation may take a value with an expiry for expired, and the next one may see it again.
-pub(crate) fn check(calls: &[Call], clocks_agree: bool) -> Vec<(Key, String)> {
+/// The keys whose calls have no valid order, each with a description. After a clock fault, a value
+/// may expire early by the error, and the next operation may see it again.
+pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> Vec<(Key, String)> {
     let mut groups: Vec<(BTreeSet<&Key>, Vec<&Call>)> = Vec::new();
     for call in calls {
         let mut keys: BTreeSet<&Key> = call.steps.iter().map(|(key, _)| key).collect();
@@ -94,14 +100,22 @@ pub(crate) fn check(calls: &[Call], clocks_agree: bool) -> Vec<(Key, String)> {
         groups.push((keys, members));
     }
     let failure = |(keys, calls): (BTreeSet<&Key>, Vec<&Call>)| {
-        let text = Search::new(&calls, clocks_agree).run().err()?;
-        Some(((*keys.first()?).clone(), text))
+        let (key, strict) = (*keys.first()?, Search::new(&calls, None));
+        let from_us = calls.iter().map(|call| call.began_us).min()?;
+        let Some(cause) = clocks.wrong_during(from_us..=history.now_us) else {
+            return Some((key.clone(), strict.timing().search(&strict).err()?));
+        };
+        strict.timing().search_up_to(&strict, STRICT_STATES_PER_CALL * calls.len()).err()?;
+        let lenient = Search::new(&calls, Some(clocks));
+        let text = lenient.timing().search(&lenient).err();
+        history.excuse(MISJUDGED_EXPIRY, key, text.is_none().then_some(cause));
+        Some((key.clone(), text?))
     };
     groups.into_iter().filter_map(failure).collect()
 }
 
 impl<'a> Search<'a> {
-    fn new(calls: &[&'a Call], clocks_agree: bool) -> Self {
+    fn new(calls: &[&'a Call], clocks: Option<&'a Clocks>) -> Self {
         let (mut completed, mut open): (Vec<&Call>, Vec<&Call>) =
             calls.iter().partition(|call| call.ended.is_some());
         completed.order_by_key(|call| call.began_us);
@@ -118,14 +132,14 @@ impl<'a> Search<'a> {
             let steps = call.steps.iter().map(|(key, it)| (key.clone(), generalise(it, &seen)));
             classes.entry(steps.collect::<Vec<_>>()).or_default().push(call.began_us);
         }
-        Self { completed, unknown: classes.into_iter().collect(), clocks_agree }
+        Self { completed, unknown: classes.into_iter().collect(), clocks }
     }
 
-    fn run(&self) -> Result<(), String> {
+    fn timing(&self) -> Timing {
         let span = |call: &&Call| Some((call.began_us, call.ended.as_ref()?.0));
         let spans = |class: &UnknownCalls| class.1.iter().map(|&at_us| (at_us, u64::MAX)).collect();
         let completed = self.completed.iter().filter_map(span).collect();
-        Timing { completed, unknown: self.unknown.iter().map(spans).collect() }.search(self)
+        Timing { completed, unknown: self.unknown.iter().map(spans).collect() }
     }
 
     /// The states after a call that fit its results. It may have seen each key expired or not.
@@ -139,13 +153,15 @@ impl<'a> Search<'a> {
         let mut outcomes = vec![cells.clone()];
         for (index, (key, action)) in steps.iter().enumerate() {
             let cell = cells.get(key).cloned().flatten();
-            let is_due = |at_us: u64| at_us <= ended_us || !self.clocks_agree;
+            let error_us = || self.clocks.map_or(0, |clocks| clocks.error_us(0..=ended_us));
+            let is_due =
+                |at_us: u64| at_us.saturating_sub(ended_us) <= error_us().saturating_mul(2);
             let may_expire = cell.as_ref().is_some_and(|(_, expiry)| expiry.is_some_and(is_due));
             let mut afterwards = BTreeSet::new();
             for seen in [cell.clone()].into_iter().chain(may_expire.then_some(None)) {
                 let (written, observed) = apply(&seen, action);
                 // A node hides an expired value from a reader by its own clock, after the read.
-                let is_permanent = self.clocks_agree && *action != Action::Read;
+                let is_permanent = self.clocks.is_none() && *action != Action::Read;
                 let unchanged = if is_permanent { seen } else { cell.clone() };
                 if results.is_none_or(|results| results[index].fits(&observed)) {
                     afterwards.insert(written.unwrap_or(unchanged));
@@ -287,7 +303,7 @@ mod tests {
     }
 
     fn holds(calls: &[Call]) -> bool {
-        check(calls, true).is_empty()
+        check(calls, &Clocks::default(), &mut History::default()).is_empty()
     }
 
     #[test]

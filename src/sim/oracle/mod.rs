@@ -127,7 +127,9 @@
 
 mod budget;
 pub(crate) mod catch_up;
+pub(crate) mod clocks;
 pub(crate) mod cluster;
+mod damage;
 pub(crate) mod durable_output;
 pub(crate) mod health;
 mod hints;

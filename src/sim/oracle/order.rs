@@ -52,6 +52,15 @@ impl Timing {
     /// Describes the calls that no order explains, if there are any. Calls of unknown outcome are
     /// tried only where the others get no further.
     pub(crate) fn search<S: Specification>(&self, calls: &S) -> Result<(), String> {
+        self.search_up_to(calls, STATES_MAX)
+    }
+
+    /// The same, but it gives up after so many states.
+    pub(crate) fn search_up_to<S: Specification>(
+        &self,
+        calls: &S,
+        states_max: usize,
+    ) -> Result<(), String> {
         let mut stack = vec![(State::<S::Store>::default(), vec![0_usize; self.unknown.len()])];
         let mut visited: BTreeMap<_, Vec<Vec<usize>>> = BTreeMap::new();
         let (mut later, mut furthest, mut count) = (Vec::new(), (0, 0), 0);
@@ -62,7 +71,7 @@ impl Timing {
             if before.iter().all(|other| other.iter().zip(&used).any(|(other, own)| other > own)) {
                 before.push(used.clone());
                 (furthest, count) = (furthest.max((horizon_us, due)), count + 1);
-                if count > STATES_MAX {
+                if count > states_max {
                     return Err(format!("the search gave up near {}", calls.describe(furthest.1)));
                 }
                 let placed = self.place_completed(calls, &state, horizon_us);

@@ -15,10 +15,22 @@ use super::{GroundTruth, WriteId};
 use crate::machines::Hosts;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
+use crate::trace::excuses::Reason;
 
 const MEET: &str = "Q2 read and write quorums intersect";
 /// The most recent ring epochs that are tried as a coordinator's.
 const EPOCHS: usize = 7;
+const UNREPAIRED: Reason = Reason::anomaly("a read of a damaged replica could have missed a write");
+
+/// What a check allows. Each includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leniency {
+    None,
+    /// A damaged replica is left out until it is rebuilt, because it may not have noticed yet.
+    Damage,
+    /// The empty retries of a write count as its copies.
+    EmptyRetries,
+}
 
 /// Checks every acknowledged quorum write.
 pub(crate) fn audit_all_reads(truth: &mut GroundTruth, hosts: &Hosts) {
@@ -45,21 +57,33 @@ fn report_stale(truth: &mut GroundTruth, stale: Option<(Key, String)>) {
 /// A shard has rebuilt its data. From now on it counts like any other, so it must have every write
 /// that a majority of its site acknowledged. Without sites, the clients' reads check that.
 pub(crate) fn on_rebuilt(truth: &mut GroundTruth, hosts: &Hosts, place: Place, shard: u16) {
+    truth.note_rebuilt(hosts, place, shard);
     if !truth.sites.is_empty() {
         truth.ring.rebuilt.insert((place, hosts[place].pid, shard));
         audit_all_reads(truth, hosts);
     }
 }
 
-/// A [`stale_read`] that would miss the empty retries of the write too.
+/// A [`stale_read`] that nothing excuses.
 fn unexcused_stale_read(
     truth: &mut GroundTruth,
     hosts: &Hosts,
     id: WriteId,
 ) -> Option<(Key, String)> {
-    stale_read(truth, hosts, id, false)?;
-    let stale = stale_read(truth, hosts, id, true);
-    truth.history.has_counted_empty_retry |= stale.is_none();
+    let (key, _) = stale_read(truth, hosts, id, Leniency::None)?;
+    let loss = truth.history.loss_of_write(id);
+    if truth.history.excuse(UNREPAIRED, &key, loss) {
+        return None;
+    }
+    if stale_read(truth, hosts, id, Leniency::Damage).is_none() {
+        let cause = (0..hosts.len()).find_map(|place| truth.unrepaired(place));
+        truth.history.excuse(UNREPAIRED, &key, cause);
+        return None;
+    }
+    let stale = stale_read(truth, hosts, id, Leniency::EmptyRetries);
+    if stale.is_none() {
+        truth.history.excuse_empty_retry(id);
+    }
     stale
 }
 
@@ -68,18 +92,19 @@ fn stale_read(
     truth: &GroundTruth,
     hosts: &Hosts,
     id: WriteId,
-    counts_retries: bool,
+    leniency: Leniency,
 ) -> Option<(Key, String)> {
     let (key, reach) = truth.history.quorums_of(id)?;
     let partition = truth.partition(key);
     let dots: Vec<Dot> = truth.history.dots_of(id).collect();
-    if dots.is_empty() || dots.iter().any(|&dot| truth.history.is_lost((partition, dot))) {
+    if dots.is_empty() {
         return None;
     }
+    let counts_retries = leniency == Leniency::EmptyRetries;
     let stale_among = |layout: &Layout, replicas: &[NodeId]| {
         let majority = replicas.len() / 2 + 1;
         let read = (layout.ring_epoch(), partition, replicas);
-        if readable_without(truth, hosts, read, &dots).count() < majority {
+        if readable_without(truth, hosts, read, &dots, leniency).count() < majority {
             return None;
         }
         // A replica that knows a successor of the write need not know the write itself.
@@ -88,7 +113,7 @@ fn stale_read(
         let attempts = dots.iter().copied().chain(expired).chain(empty.filter(|_| counts_retries));
         let descendants = attempts.flat_map(|dot| truth.history.descendants(partition, key, dot));
         let descendants: Vec<Dot> = descendants.collect();
-        let stale = readable_without(truth, hosts, read, &descendants);
+        let stale = readable_without(truth, hosts, read, &descendants, leniency);
         // A read of all replicas waits for a vote that stands in for a write of the log.
         let may_be_voted =
             replicas == layout.replica_set(partition) && dots.iter().any(|dot| dot.actor.is_log());
@@ -117,18 +142,19 @@ fn stale_read(
 }
 
 /// Those of the replicas that would count towards a read in this ring epoch, and know none of these
-/// events. A disk that was damaged or rolled back is left out until it is rebuilt: its node may not
-/// have noticed yet.
+/// events.
 fn readable_without<'a>(
     truth: &'a GroundTruth,
     hosts: &'a Hosts,
     (ring_epoch, partition, replicas): (u32, PartitionId, &'a [NodeId]),
     dots: &'a [Dot],
+    leniency: Leniency,
 ) -> impl Iterator<Item = Place> + 'a {
     let places = replicas.iter().filter_map(|node| hosts.places.get(node).copied());
     places.filter(move |place| {
         let host = &hosts[*place];
-        let is_whole = !truth.budget.damaged.contains(place)
+        let is_whole = leniency == Leniency::None
+            || truth.unrepaired(*place).is_none()
             || truth.ring.rebuilt.contains(&(*place, host.pid, partition.0 % host.shards));
         let process = host.process.as_ref().filter(|_| is_whole && host.original.is_none());
         process.and_then(|it| it.ready_replica(partition)).is_some_and(|(epoch, clock)| {

@@ -15,6 +15,9 @@ use peerage_core::store::{Damage, DiskError};
 use super::GroundTruth;
 use crate::machines::Hosts;
 use crate::scenario::Place;
+use crate::trace::excuses::Reason;
+
+const UNNOTICED: Reason = Reason::anomaly("recovery lost corrupt records without a report");
 
 /// Checks the result of a process's log replay.
 pub(crate) fn check_replay(
@@ -24,15 +27,18 @@ pub(crate) fn check_replay(
     damage: &Damage,
     clocks: &BTreeMap<PartitionId, PartitionClock>,
 ) {
-    let host = &hosts[place];
-    if truth.budget.damaged.contains(&place) || host.disk.misreads > 0 {
+    let cause = truth.corruption(place).or(truth.misread(hosts, place));
+    if cause.is_some() && !damage.is_none() {
+        // The node has found the fault, and knows that it may lack data.
         return;
     }
     let missing = truth
         .ledger
         .held(place)
         .find(|(partition, dot)| clocks.get(partition).is_none_or(|clock| !clock.contains(*dot)));
-    if let Some((_, dot)) = missing.copied() {
+    if let Some((_, dot)) = missing.copied()
+        && !truth.history.excuses.grant(UNNOTICED, None, cause)
+    {
         let text = format!("n{} did not recover {dot}, which was on its disk", place + 1);
         truth.violate("W1 recovery finds all durable data", text);
     }

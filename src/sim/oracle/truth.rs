@@ -9,7 +9,9 @@ use peerage_core::invariants::Broken;
 use peerage_core::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
 use super::budget::Budget;
+use super::clocks::Clocks;
 use super::cluster::ring_watch::RingWatch;
+use super::damage::Damages;
 use super::health::Health;
 use super::history::levels::OldLevel;
 use super::late_replies::CheckerRetries;
@@ -32,6 +34,8 @@ pub(crate) struct GroundTruth {
     pub(crate) ledger: Ledger,
     /// The corruption injected so far, and its limits.
     pub(crate) budget: Budget,
+    pub(crate) damages: Damages,
+    pub(crate) clocks: Clocks,
     pub(crate) ring: RingWatch,
     pub(crate) health: Health,
     pub(crate) retries: CheckerRetries,
@@ -126,12 +130,5 @@ impl GroundTruth {
                 .filter(|it| (it.partition, it.key.bucket) == (partition, ACCEPTOR_BUCKET))
                 .filter_map(AcceptedEntry::of)
                 .any(|vote| vote.items.iter().any(|it| it.key == *key && it.dots.contains(&dot)))
-    }
-
-    /// Records that a node lost data. Its clocks now have gaps that were not there when object
-    /// contexts were stripped against them, so it may accept superseded values again.
-    pub(crate) fn forget(&mut self, place: Place) {
-        self.history.forgot(place);
-        self.ledger.forget_dropped(place);
     }
 }

@@ -15,8 +15,11 @@ use super::{GroundTruth, Mint, ordered};
 use crate::machines::{Env, Host, Hosts, Process};
 use crate::scenario::Place;
 use crate::scenario::keyspace::VALUE_BYTES_MAX;
+use crate::trace::excuses::Reason;
 use crate::trace::payload::{self, Details, Facts};
 use crate::trace::{EventId, Lane};
+
+const FORGOTTEN_PURGE: Reason = Reason::anomaly("a damaged replica took back an expired value");
 
 /// Identifies a put: node, process incarnation, shard and sequence number.
 pub(crate) type PutId = (Place, u64, u16, Seq);
@@ -180,9 +183,6 @@ impl WriteObserver {
                 truth.history.stored(place, partition, dot);
             }
         }
-        if !damage.is_none() {
-            truth.forget(place);
-        }
     }
 
     /// Drops the puts and hints of a host that becomes a new node.
@@ -211,12 +211,8 @@ fn check_no_gap(truth: &mut GroundTruth, hosts: &Hosts, (place, pid): (Place, u6
     }
 }
 
-/// Checks that a replica does not take back a value that it removed as expired. A replica whose
-/// disk lost or misread data is exempt.
+/// Checks that a replica does not take back a value that it removed as expired.
 fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &Record) {
-    if truth.budget.damaged.contains(&place) || hosts[place].disk.misreads > 0 {
-        return;
-    }
     // A partition that comes back is copied afresh, from replicas with clocks of their own.
     let process = hosts[place].process.as_ref();
     let is_ready = process.is_some_and(|it| it.ready_replica(record.partition).is_some());
@@ -226,6 +222,10 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
     let is_back = |dot: &Dot| truth.ledger.has_dropped(place, (record.partition, *dot));
     let back = record.object.dots().find(is_back);
     if let Some(dot) = back {
+        let cause = truth.unrepaired(place).or(truth.misread(hosts, place));
+        if truth.history.excuse(FORGOTTEN_PURGE, &record.key, cause) {
+            return;
+        }
         let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
         truth.history.violate("E2 no purged value reappears", &record.key, text);
     }

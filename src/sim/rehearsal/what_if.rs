@@ -47,6 +47,8 @@ pub struct Finding {
     pub only_on: BTreeMap<String, usize>,
     /// Those that no node has after the recovery.
     pub lost_writes: usize,
+    /// Whether a violation or an excuse shows that more may be lost.
+    pub may_have_lost_writes: bool,
     pub keys_with_siblings: usize,
     /// The commands that each site was sent.
     pub commands: BTreeMap<String, BTreeSet<String>>,
@@ -242,6 +244,8 @@ impl Finding {
             stops: stops.collect(),
             only_on: exposed.map(|(name, _, count)| (name.clone(), *count)).collect(),
             lost_writes: summary.lost_writes.unwrap_or(0),
+            may_have_lost_writes: summary.may_have_lost_writes
+                || !outcome.violations.is_empty() && summary.lost_writes.is_none(),
             keys_with_siblings: summary.keys_with_siblings,
             commands,
             errors: ending(Verdict::Error)

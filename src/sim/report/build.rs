@@ -512,6 +512,9 @@ impl Builder<'_> {
         let violation = self.focus.violation.and_then(|id| self.row_of.get(&id)).copied();
         let broken = outcome.violations.first();
         let verdict = match broken {
+            None if super::verdict::has_excused_losses(outcome) => {
+                String::from("Every invariant held, apart from excused losses.")
+            }
             None => String::from("Every invariant held."),
             Some(violation) => self.names.rename(&super::headline(violation)),
         };

@@ -113,7 +113,9 @@ function drawHeadline() {
       + `${longest.ended ? "" : " or more"}${longest.site && ` in ${longest.site}`}.`);
   }
   if (seen.lost_writes) parts.push(`Acknowledged writes lost: ${seen.lost_writes}.`);
-  const badge = seen.lost_writes ? "data lost" : longest ? "outage" : ok < sent ? "failures" : "ok";
+  else if (seen.may_have_lost_writes) parts.push("Acknowledged writes were lost.");
+  const isLost = seen.lost_writes || seen.may_have_lost_writes;
+  const badge = isLost ? "data lost" : longest ? "outage" : ok < sent ? "failures" : "ok";
   $("badge").textContent = badge;
   $("badge").classList.toggle("broken", badge !== "ok");
   $("verdict").textContent = parts.join(" ");
@@ -152,5 +154,6 @@ function drawClients() {
   if (run.held && drawn.length) showRequest(drawn.find(severity) ?? drawn[0]);
 }
 
-for (const warning of run.warnings ?? []) element($("warnings"), "li", warning);
+for (const line of [...run.remarks ?? [], ...run.warnings ?? []])
+  element($("warnings"), "li", line);
 if (seen) drawClients();

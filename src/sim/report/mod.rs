@@ -17,6 +17,7 @@ pub mod summary;
 #[cfg(test)]
 mod tests;
 mod timeline;
+pub mod verdict;
 mod words;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,14 @@ struct Document<'a> {
     diagrams: BTreeMap<usize, Story>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The class of the worst violation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    class: Option<verdict::Class>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    excuses: Vec<verdict::Excuse>,
+    /// The classes and the excuses in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remarks: Vec<String>,
 }
 
 impl<'a> Document<'a> {
@@ -57,6 +66,9 @@ impl<'a> Document<'a> {
             clients: Summary::of(outcome),
             diagrams: requests::diagrams(&kept, replay),
             warnings: outcome.trace.account.shown_warnings(),
+            class: verdict::Class::worst(outcome),
+            excuses: verdict::excuses(outcome),
+            remarks: verdict::lines(outcome),
         }
     }
 }

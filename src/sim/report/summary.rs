@@ -42,7 +42,11 @@ pub struct Summary<'a> {
     /// The keys that exist in the end.
     pub keys: usize,
     pub keys_with_siblings: usize,
+    /// The acknowledged writes that no disk has. `None` if they were not counted, or if the count
+    /// is 0 although `may_have_lost_writes`.
     pub lost_writes: Option<usize>,
+    /// Whether a violation or an excuse shows that more may be lost than the disks reveal.
+    pub may_have_lost_writes: bool,
     pub values: &'a [FinalValue],
     /// In the order in which they were sent.
     pub requests: Vec<Sent<'a>>,
@@ -109,6 +113,7 @@ impl<'a> Summary<'a> {
             return None;
         }
         let phases = phases(outcome);
+        let may_have_lost_writes = super::verdict::may_have_lost_writes(outcome);
         let sent = |(exchange, id): (&'a Exchange, usize)| Sent {
             id,
             node: format!("n{}", exchange.place + 1),
@@ -137,7 +142,8 @@ impl<'a> Summary<'a> {
             notes: &journal.notes,
             keys: journal.keys,
             keys_with_siblings: journal.keys_with_siblings,
-            lost_writes: journal.lost,
+            lost_writes: journal.lost.filter(|&lost| lost > 0 || !may_have_lost_writes),
+            may_have_lost_writes,
             values: &journal.values,
             requests,
         })

@@ -3,7 +3,8 @@
 use peerage_core::api::Capability;
 
 use super::Outcome;
-use crate::trace::account::{Account, Checks, LOST_WRITE};
+use crate::trace::account::{Account, Checks};
+use crate::trace::excuses::Harm;
 use crate::world::World;
 
 #[easy_ext::ext(OutcomeExt)]
@@ -15,15 +16,15 @@ pub impl Outcome {
 
 /// Closes the account of a run.
 pub(crate) fn close(world: &mut World) -> Account {
+    world.truth.history.count_races();
     let (env, truth) = (&mut world.env, &world.truth);
     let mut books = std::mem::take(&mut env.books);
-    books.excuses(LOST_WRITE, truth.history.excused() > 0);
-    for (reason, applies) in truth.history.exemptions() {
-        books.excuses(reason, applies);
-    }
-    let Account { excuses, exemptions, .. } = &mut books.account;
+    let Account { excuses, exemptions, losses, .. } = &mut books.account;
     excuses.extend(&truth.history.excuses);
-    exemptions.extend(excuses.iter().map(|(reason, ..)| (reason.text, 1)));
+    for (reason, ..) in excuses.iter() {
+        exemptions.insert(reason.text, 1);
+        losses.extend((reason.harm == Harm::Loss).then_some(reason.text));
+    }
     let (options, tally, extras) = (&env.options, env.tally, env.options.log.extras);
     let has_requests = options.clients > 0 || world.scenario.operations() > 0;
     let is_causal = !env.has_primary();

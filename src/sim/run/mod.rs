@@ -147,9 +147,9 @@ pub(crate) fn run_phases(world: &mut World) {
         world.truth.violate("V1 a cluster bootstraps", text);
     }
     check_batches(world);
-    let GroundTruth { ordered, history, .. } = &mut world.truth;
+    let GroundTruth { ordered, history, clocks, .. } = &mut world.truth;
     world.clients.json.iter_mut().for_each(|client| client.ordered.finish(ordered));
-    ordered.check(history, world.env.tally.clock_jumps == 0);
+    ordered.check(history, clocks);
     world.env.books.check("L1 L2 L3");
     convergent::cut::check_cut(world);
     disaster::strike(world);
@@ -162,7 +162,7 @@ pub(crate) fn into_outcome(mut world: World) -> Outcome {
     world.note_violations();
     world.env.trace.account = account::close(&mut world);
     world.env.tally.spared = world.truth.budget.spared;
-    world.env.tally.excused_keys = world.truth.history.excused() as u64;
+    world.env.tally.excused_keys = world.env.trace.account.excuses.keys_with_losses() as u64;
     Outcome {
         violations: world.truth.history.violations().to_vec(),
         tally: world.env.tally,

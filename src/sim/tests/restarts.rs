@@ -91,6 +91,7 @@ fn each_missing_segment_forces_one_rebuild() {
     let mut world = cluster(3);
     (0..90).for_each(|number| write(&mut world, 0, number));
     world.truth.budget.damaged.insert(0);
+    world.truth.damages.note_corruption("lost_file", 0, world.env.now_us);
     for lost in [2, 3] {
         world.stop(0);
         let host = &mut world.hosts[0];

@@ -17,10 +17,6 @@ use peerage_core::hash::Key;
 use super::excuses::{Cause, Excuses, FaultLog, Reason};
 use crate::scenario::rehearsal::Warning;
 
-/// Reasons for exemptions that several oracles share.
-pub(crate) const LOST_WRITE: &str = "a disk lost a write unnoticed, or its only copy";
-pub(crate) const INVERTED_TIMESTAMPS: &str = "a later write got an earlier timestamp";
-
 const WARNINGS_SHOWN_MAX: usize = 10;
 
 /// The subject of the invariants whose ids begin like this. The last match counts.
@@ -66,6 +62,8 @@ pub struct Account {
     pub faults: BTreeMap<&'static str, Injections>,
     /// The number of runs in which an oracle excused something, by the reason.
     pub exemptions: BTreeMap<&'static str, u64>,
+    /// The reasons among those that mean a loss.
+    pub losses: BTreeSet<&'static str>,
     /// The excuses of one run; empty in a sum.
     pub excuses: Excuses,
     /// How often an oracle came to each verdict.
@@ -116,6 +114,7 @@ impl Account {
             sum.scripted_missed += faults.scripted_missed;
         }
         self.warnings.extend(other.warnings.iter().cloned());
+        self.losses.extend(&other.losses);
         for (verdict, count) in &other.verdicts {
             *self.verdicts.entry(verdict).or_default() += count;
         }
@@ -195,13 +194,5 @@ impl Bookkeeper {
     /// The same for an invariant that is not about keys.
     pub(crate) fn excuse_keyless(&mut self, reason: Reason, cause: Option<Cause>) -> bool {
         self.account.excuses.grant(reason, None, cause)
-    }
-
-    /// Counts an exemption if it `applies`, and returns whether it does.
-    pub(crate) fn excuses(&mut self, reason: &'static str, applies: bool) -> bool {
-        if applies {
-            self.account.exemptions.insert(reason, 1);
-        }
-        applies
     }
 }

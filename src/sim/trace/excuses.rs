@@ -4,13 +4,18 @@
 //! choice of the scenario, such as a weak level, that concerns the same key at the same time.
 //! Without a cause there is no excuse. Every [`Reason`] has a ceiling in `.ci/floors.py`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use peerage_core::hash::Key;
 
 use crate::scenario::Place;
 use crate::scenario::faults::Fault;
+
+pub(crate) const LOST_WRITE: Reason =
+    Reason::loss("a disk lost a write unnoticed, or its only copy");
+pub(crate) const FORGOTTEN_PAST: Reason =
+    Reason::loss("damaged disks forgot what a write had replaced");
 
 /// A kind of excuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +68,11 @@ impl Reason {
     pub(crate) const fn delay(text: &'static str) -> Self {
         Self { harm: Harm::Delay, text }
     }
+
+    /// Whether a fault has destroyed data, which no store could have prevented.
+    pub(crate) fn is_of_lost_data(self) -> bool {
+        [LOST_WRITE, FORGOTTEN_PAST].contains(&self)
+    }
 }
 
 impl Cause {
@@ -98,6 +108,14 @@ impl Excuses {
         for (reason, key, cause) in other.iter() {
             self.grant(reason, key, Some(cause));
         }
+    }
+
+    /// The number of keys that have lost an acknowledged write or delete.
+    pub(crate) fn keys_with_losses(&self) -> usize {
+        let losses = self.0.keys().filter(|(reason, _)| reason.harm == Harm::Loss);
+        let mut keys = BTreeSet::new();
+        keys.extend(losses.map(|(_, key)| key));
+        keys.len()
     }
 
     /// The most harmful come first.

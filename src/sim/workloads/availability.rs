@@ -30,8 +30,10 @@ use crate::machines::Family;
 use crate::oracle::health::Condition;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
+use crate::trace::excuses::{Cause, Reason};
 
 const AVAILABLE: &str = "V2 a healthy majority serves the log";
+const STALLED: Reason = Reason::delay("a sick node stalled with a convergent write in flight");
 /// Time for a failure to be detected, for a request that it caught to time out, and for two more.
 const BOUND_US: u64 = 8_000_000;
 const FLAWLESS: &str = "V5 one sick replica fails nothing";
@@ -161,7 +163,9 @@ impl Probe {
         let applies = self.others.first().is_some_and(|it| it.starts_with("KV.BUCKET"))
             && error.starts_with("UNKNOWN")
             && self.began_us < io.truth.health.stalled_at_us + NOTICE_US;
-        io.env.books.excuses("a sick node stalled with a convergent write in flight", applies)
+        let stalled_us = io.truth.health.stalled_at_us;
+        let cause = Cause::new("pause or stuck_disk", stalled_us..=stalled_us + NOTICE_US);
+        io.env.books.excuse_keyless(STALLED, applies.then_some(cause))
     }
 
     /// The pipeline of one attempt.

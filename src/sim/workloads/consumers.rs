@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::machines::{Family, SimEvent, SimRng};
+use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::scenario::Place;
 use crate::world::World;
 
@@ -231,8 +232,9 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
     for key in stored.keys().chain(copy.keys()) {
         let (held, stored) = (copy.get(key).map(|(_, state)| state), stored.get(key));
         let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), had_expired);
+        let cause = world.truth.clocks.wrong_during(0..=world.env.now_us).filter(|_| is_allowed);
         if held != stored
-            && !world.env.books.excuses("clocks disagreed about an expiry", is_allowed)
+            && !world.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(key.clone()), cause)
         {
             return Err(format!("it holds {} and the store {}", json!(held), json!(stored)));
         }

@@ -30,8 +30,10 @@ use crate::clients::resp::{Poll, Words, words};
 use crate::machines::{Family, Process};
 use crate::scenario::Place;
 use crate::scenario::hardware::SLOW_DISK_US;
+use crate::trace::excuses::{Cause, Reason};
 
 const REPORTED: &str = "HC1 health fails when requests do";
+const HIDDEN: Reason = Reason::delay("health missed a bad link, or a slow or damaged node");
 const QUIET: &str = "HC2 a healthy cluster raises no alarm";
 /// Time for a request and two probes of its log to time out, also between distant sites.
 const NOTICE_US: u64 = 10_000_000;
@@ -171,8 +173,8 @@ impl Probe {
             io.env.books.judge("HC1 requests failed, and health had time left to notice");
             return true;
         }
-        let is_hidden = !is_paused && has_hidden_faults(io);
-        if !io.env.books.excuses("health missed a bad link, or a slow or damaged node", is_hidden) {
+        let cause = hidden_fault(io, since_us).filter(|_| !is_paused);
+        if !io.env.books.excuse_keyless(HIDDEN, cause) {
             let (node, summary) = (self.via + 1, &health.summary);
             io.truth
                 .violate(REPORTED, format!("n{node} keeps replying {error}; it says: {summary}"));
@@ -182,8 +184,9 @@ impl Probe {
 
     fn judge_success(&self, io: &mut Io<'_>, health: &Readiness) {
         let Some(layout) = io.hosts[self.via].layout() else { return };
-        let is_calm = io.truth.health.is_calm_since(io.env.now_us.saturating_sub(NOTICE_US))
-            && io.truth.health.clock_error_us <= CLOCK_ERROR_US_MAX
+        let since_us = io.env.now_us.saturating_sub(NOTICE_US);
+        let is_calm = io.truth.health.is_calm_since(since_us)
+            && io.truth.clocks.error_us(since_us..=io.env.now_us) <= CLOCK_ERROR_US_MAX
             && io.hosts.lost_members(layout).next().is_none()
             && !layout.is_converting(BucketId::named(BUCKET))
             && layout.extension.partitioning().closed.is_empty();
@@ -196,18 +199,21 @@ impl Probe {
     }
 }
 
-/// Whether some fault fails requests without changing the status of any replica.
-fn has_hidden_faults(io: &Io<'_>) -> bool {
+/// A fault that fails requests without changing the status of any replica.
+fn hidden_fault(io: &Io<'_>, since_us: u64) -> Option<Cause> {
     let now_us = io.env.now_us;
-    !io.env.network.is_reliable(now_us, None)
-        || io.env.options.disk_us >= SLOW_DISK_US
-        || !io.truth.budget.damaged.is_empty()
-        || io.hosts.iter().any(|host| {
-            let disk = &host.disk_faults;
-            host.slow.0 > now_us
-                || host.disk.misreads > 0
-                || disk.settled_us(now_us) > now_us.max(disk.stuck_until_us)
-        })
+    if !io.env.network.is_reliable(now_us, None) {
+        return Some(Cause::new("a bad link", since_us..=now_us));
+    }
+    io.hosts.iter().enumerate().find_map(|(place, host)| {
+        let disk = &host.disk_faults;
+        let is_slow = io.env.options.disk_us >= SLOW_DISK_US
+            || host.slow.0 > now_us
+            || disk.settled_us(now_us) > now_us.max(disk.stuck_until_us);
+        let slow =
+            is_slow.then(|| Cause::new("slow_node or slow_disk", since_us..=now_us).at(place));
+        slow.or(io.truth.unrepaired(place)).or(io.truth.misread(io.hosts, place))
+    })
 }
 
 /// Reviews the shards of every running node, and publishes their conditions on all nodes.

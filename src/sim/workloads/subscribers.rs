@@ -19,10 +19,12 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::Family;
 use crate::machines::clock::UNIX_MS_START;
+use crate::trace::excuses::{Cause, Reason};
 
 const ONLY_PUBLISHED: &str = "U1 subscribers get only published messages, once";
 const DELIVERED: &str = "U2 a message reaches its subscribers";
-const LEFT_UNCONFIRMED: &str = "a counted subscriber left before its confirmation";
+const LEFT_UNCONFIRMED: Reason =
+    Reason::anomaly("a counted subscriber left before its confirmation");
 const NOTIFIED: &str = "U3 a keyspace event is heard once";
 /// The channels of the keys that the publisher sets end with the number of a message.
 const KEY_CHANNEL: &str = "__keyspace@1__:notified:";
@@ -130,7 +132,10 @@ impl PubSub {
             let received = self.receivers.get(message).map_or(0, BTreeSet::len);
             let abandoned = self.abandoned_us.iter().filter(|&&at| at >= sent_us).count();
             let missing = count.saturating_sub((received + abandoned) as u64);
-            io.env.books.excuses(LEFT_UNCONFIRMED, missing == 0 && (received as u64) < count);
+            if missing == 0 && (received as u64) < count {
+                let cause = Cause::new("a client that hung up", sent_us..=io.env.now_us);
+                io.env.books.excuse_keyless(LEFT_UNCONFIRMED, Some(cause));
+            }
             let may_arrive = missing <= self.subscribing.len() as u64;
             if !may_arrive {
                 let text =

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use peerage_core::hash::Key;
 use peerage_core::shard::Record;
 use rand::RngExt as _;
 
@@ -19,11 +20,13 @@ use crate::clients::io::Io;
 use crate::clients::resp::replies::{self, Reply};
 use crate::clients::resp::{Poll, words};
 use crate::machines::Family;
+use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::scenario::Place;
+use crate::trace::excuses::{Cause, Reason};
 
 const INVALIDATED: &str = "U4 a stale cache is invalidated";
-const WRONG_CLOCKS: &str = "a cached value expired while clocks were wrong";
-const WENT_BACK: &str = "a cache had the newest value, and a later read missed it";
+const WENT_BACK: Reason =
+    Reason::anomaly("a cache had the newest value, and a later read missed it");
 const PREFIX: &str = "log:tracked";
 /// A client sends one read in a tick, so these take at least five seconds.
 const REPLIES_MAX: u64 = 50;
@@ -36,8 +39,8 @@ pub(crate) struct Trackers {
     each: Vec<Tracker>,
     ticks: u64,
     is_writing: bool,
-    /// The value in the last put of each key, on any node.
-    stored: BTreeMap<u64, Reply>,
+    /// The time of the first put of each key and the value in the last, on any node.
+    stored: BTreeMap<u64, (u64, Reply)>,
 }
 
 /// The state of one connection.
@@ -83,7 +86,7 @@ impl Tracker {
         self.stale.retain(|key, _| self.cached.contains_key(key));
     }
 
-    fn on_reply(&mut self, io: &mut Io<'_>, reply: &Reply, stored: &BTreeMap<u64, Reply>) {
+    fn on_reply(&mut self, io: &mut Io<'_>, reply: &Reply, stored: &BTreeMap<u64, (u64, Reply)>) {
         (self.awaited, self.replies) = (self.awaited - 1, self.replies + 1);
         let is_error = matches!(reply, Reply::Error(_));
         self.has_failed |= is_error && self.key.is_none();
@@ -94,11 +97,16 @@ impl Tracker {
             }
         }
         for (key, _) in self.stale.extract_if(.., |_, since| *since + REPLIES_MAX < self.replies) {
-            let has_wrong_clocks = has_ttl(key) && io.truth.health.clock_error_us > 0;
-            let is_newest = !has_ttl(key) && stored.get(&key) == self.cached.get(&key);
-            if !io.env.books.excuses(WRONG_CLOCKS, has_wrong_clocks)
-                && !io.env.books.excuses(WENT_BACK, is_newest)
-            {
+            let (name, now_us) = (Key::plain(format!("{PREFIX}{key}")), io.env.now_us);
+            let cause = stored.get(&key).and_then(|(since_us, newest)| {
+                if has_ttl(key) {
+                    return io.truth.clocks.wrong_during(*since_us..=now_us);
+                }
+                (*newest == self.cached[&key])
+                    .then(|| Cause::new("level quorum", *since_us..=now_us))
+            });
+            let reason = if has_ttl(key) { MISJUDGED_EXPIRY } else { WENT_BACK };
+            if !io.env.books.excuse(reason, &name, cause) {
                 let mode = if self.is_broadcast { "its prefix" } else { "it" };
                 let value = &self.cached[&key];
                 let text = format!("{PREFIX}{key} stays {value:?} for a client that tracks {mode}");
@@ -158,12 +166,13 @@ impl ClientFamily for Trackers {
         self.is_writing = io.send_resp(writer, via, &[words("SELECT 1"), words(&line)]);
     }
 
-    fn on_put(&mut self, _place: Place, records: &[Box<Record>], _now_us: u64) {
+    fn on_put(&mut self, _place: Place, records: &[Box<Record>], now_us: u64) {
         for record in records {
             let number = record.key.bytes.strip_prefix(PREFIX.as_bytes());
             if let Some(key) = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
                 let text = record.object.winner().map(|it| it.payload.escape_ascii().to_string());
-                self.stored.insert(key, text.map_or(Reply::Null, Reply::Text));
+                let since_us = self.stored.get(&key).map_or(now_us, |stored| stored.0);
+                self.stored.insert(key, (since_us, text.map_or(Reply::Null, Reply::Text)));
             }
         }
     }

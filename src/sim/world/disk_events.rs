@@ -135,9 +135,11 @@ impl Disks<'_> {
         self.hosts[place].disk.misdirect(instead);
         self.truth.ledger.note_corruption(place, file, &damaged);
         self.truth.ledger.note_false_ack(place, &events);
-        self.truth.history.note_lost(place, events);
+        let fault = Fault::Disk(place, DiskFault::Astray(astray)).word();
+        self.truth.history.note_lost(fault, place, events);
+        self.truth.damages.note_corruption(fault, place, self.env.now_us);
         self.env.tally.writes_astray += 1;
-        self.env.books.inject(Fault::Disk(place, DiskFault::Astray(astray)).word(), true);
+        self.env.books.inject(fault, true);
         self.env.trace.note(self.env.now_us, Some(place), "astray", &offset.to_le_bytes(), || {
             format!("a write of {length} bytes to {file} at {offset}: {instead:?}")
         });

@@ -353,7 +353,9 @@ impl World {
             Effect::Recovered(damage, clocks) => {
                 self.puts.on_recovered(&mut self.truth, (place, pid), &damage, &clocks);
                 recovery::check_replay(&mut self.truth, &self.hosts, place, &damage, &clocks);
+                self.truth.on_replayed(place);
                 if !damage.is_none() {
+                    self.truth.on_loss_found(&self.hosts, place);
                     self.env.trace.note(self.env.now_us, Some(place), "damage", b"", || {
                         format!("{damage:?}")
                     });
@@ -361,7 +363,7 @@ impl World {
             }
             Effect::Repaired(key) => on_repair(&mut self.truth, place, &key),
             Effect::Broke(broken) => self.truth.on_broken(place, &broken),
-            Effect::RolledBack => self.truth.forget(place),
+            Effect::RolledBack => self.truth.on_loss_found(&self.hosts, place),
             Effect::Rebuilt(shard) => {
                 quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);
             }

@@ -15,8 +15,10 @@ use peerage_core::limits::RETRY_MARKERS_MAX;
 
 use super::dots::Dots;
 use super::{Claim, Facts, History, Read};
+use crate::trace::excuses::{Cause, Reason};
 
 const GONE: &str = "T2 deleted values stay deleted";
+const CROWDED: Reason = Reason::loss("a deleted value returned at the limit on retry markers");
 
 impl History {
     /// Checks a quorum read for deleted values.
@@ -37,11 +39,22 @@ impl History {
                 |value: &&Bytes| self.is_older(partition, facts, value, deletion.pre_read());
             values.iter().find(is_back)
         });
-        let is_retried = |value| facts.by_value.get(value).is_some_and(|tries| tries.len() > 1);
-        if back.is_some_and(|value| facts.was_crowded && is_retried(value) || self.has_losses(key))
-        {
-            self.excused.insert(key.clone());
-        } else if let Some(value) = back {
+        let Some((value, tries)) = back.and_then(|value| facts.by_value.get_key_value(value))
+        else {
+            return;
+        };
+        let attempts = tries.iter().filter_map(|&dot| self.events.get(&(partition, dot)));
+        let written_us = attempts.map(|event| event.at_us).min().unwrap_or(0);
+        // Only the loss of an event that may have removed the value can bring it back.
+        let loss = self.loss_of(key, |dot, event| {
+            tries.iter().any(|&attempt| attempt == dot || event.may_know(attempt))
+                || event.value.is_none() && event.at_us >= written_us
+        });
+        let crowding = (facts.was_crowded && tries.len() > 1)
+            .then(|| (CROWDED, Cause::new("a retry", written_us..=self.now_us)));
+        if let Some((reason, cause)) = loss.or(crowding) {
+            self.excuse(reason, key, Some(cause));
+        } else {
             let text = format!("{} was returned after it had been deleted", value.escape_ascii());
             self.violate(GONE, key, text);
         }

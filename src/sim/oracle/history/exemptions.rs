@@ -1,9 +1,16 @@
-//! The allowances of the causal oracle that the account of a run counts.
+//! The excuses of the causal oracle that follow from what clients did, and not from a fault.
 
 use peerage_core::hash::Key;
 
-use super::{Facts, History};
+use super::{History, WriteId};
 use crate::trace::excuses::{Cause, Reason};
+
+pub(super) const EXPIRED_LOSER: Reason = Reason::anomaly("a loser expired with its winner");
+pub(super) const DROPPED_LOSER: Reason =
+    Reason::loss("a write dropped an unseen loser at the limit on losers");
+pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
+const OVERTAKEN: Reason = Reason::anomaly("a plain delete overtook a write of the log");
+const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
 
 impl History {
     /// Excuses a violation of `key` if there is a cause, and returns whether there is.
@@ -11,18 +18,28 @@ impl History {
         self.excuses.grant(reason, Some(key), cause)
     }
 
-    /// Each reason, and whether it has applied.
-    pub(crate) fn exemptions(&self) -> [(&'static str, bool); 4] {
-        let has_expired = self.first_loser_expiry_ms.is_some_and(|ms| ms <= self.highest_unix_ms);
-        let was_overtaken = |facts: &Facts| {
-            let mut entries = facts.entries.values();
-            facts.home.is_some_and(|home| entries.any(|it| self.was_overtaken(home, facts, it)))
-        };
-        [
-            ("a loser expired with its winner", has_expired),
-            ("a plain delete overtook a write of the log", self.keys.values().any(was_overtaken)),
-            ("the copies of an empty retry counted for its write", self.has_counted_empty_retry),
-            ("a fault destroyed a hint before the reply arrived", self.has_counted_destroyed_hint),
-        ]
+    /// Counts a write that has passed O1 or Q2 only by the event of an empty retry.
+    pub(crate) fn excuse_empty_retry(&mut self, id: WriteId) {
+        if let Some(write) = self.writes.get(&id) {
+            let cause = Cause::new("a retry", write.began_us..=self.now_us);
+            self.excuses.grant(EMPTY_RETRY, Some(&write.key), Some(cause));
+        }
+    }
+
+    /// Counts the values that the oracle has taken for deleted because of a concurrent write.
+    pub(crate) fn count_races(&mut self) {
+        let mut excuses = std::mem::take(&mut self.excuses);
+        for (key, facts) in &self.keys {
+            let Some(home) = facts.home else { continue };
+            let cause = |dot| {
+                let at_us = self.events.get(&(home, dot)).map_or(0, |event| event.at_us);
+                Cause::new("concurrent writes", at_us..=self.now_us)
+            };
+            let loser = facts.first_loser.filter(|&(at_ms, _)| at_ms <= self.highest_unix_ms);
+            excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(_, dot)| cause(dot)));
+            let overtaken = facts.entries.values().find(|it| self.was_overtaken(home, facts, it));
+            excuses.grant(OVERTAKEN, Some(key), overtaken.map(|entry| cause(entry.dot)));
+        }
+        self.excuses = excuses;
     }
 }

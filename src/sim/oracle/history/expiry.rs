@@ -63,8 +63,10 @@ impl History {
             })
             .collect();
         for (dot, at_ms) in losers {
-            let first_ms = self.first_loser_expiry_ms.get_or_insert(at_ms);
-            *first_ms = at_ms.min(*first_ms);
+            if let Some(facts) = self.keys.get_mut(key) {
+                let first = facts.first_loser.get_or_insert((at_ms, dot));
+                *first = (at_ms, dot).min(*first);
+            }
             if at_ms <= self.unix_ms {
                 self.end((home, dot));
             } else {

@@ -36,9 +36,10 @@ use peerage_core::shard::BATCH_LOG_BUCKET;
 
 use crate::scenario::Place;
 use crate::scenario::sites::SITES_MAX;
-use crate::trace::excuses::Excuses;
+use crate::trace::excuses::{Cause, Excuses, LOST_WRITE};
 use causal_past::join_shown;
 use dots::Dots;
+use exemptions::{DROPPED_LOSER, FORFEIT};
 pub(crate) use reach::{Reach, Read};
 pub use scans::Scan;
 pub use sessions::Witnessed;
@@ -118,18 +119,12 @@ pub struct History {
     /// The current virtual time.
     pub now_us: u64,
     /// Events that a disk acknowledged without storing, which no node could detect.
-    unstored: BTreeSet<Event>,
-    /// Nodes that have lost records, and possibly request ids with them.
-    forgetful: BTreeSet<Place>,
-    /// Keys whose violations are due only to such undetectable loss.
-    excused: BTreeSet<Key>,
+    unstored: BTreeMap<Event, Cause>,
+    /// The batches whose logs a fault may have destroyed, by their first write.
+    lost_batch_logs: BTreeMap<WriteId, Cause>,
+    /// Nodes that have lost records, and possibly request ids with them, until their repair.
+    forgetful: BTreeMap<Place, Cause>,
     pub(crate) excuses: Excuses,
-    /// The earliest time at which a loser expires with its winner.
-    first_loser_expiry_ms: Option<u64>,
-    /// Whether a write has passed O1 or Q2 only by the event of an empty retry.
-    pub(crate) has_counted_empty_retry: bool,
-    /// Whether a reply was accepted because of a hint that a fault had destroyed by then.
-    pub(crate) has_counted_destroyed_hint: bool,
     /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
     /// The most advanced wall clock of any node.
@@ -174,6 +169,8 @@ struct Facts {
     notes: VersionVector,
     /// Whether the key has reached the limit on retry markers.
     was_crowded: bool,
+    /// The loser that expires first with its winner, after that time.
+    first_loser: Option<(u64, Dot)>,
     /// Events that have expired by some node's clock.
     over: Dots,
     /// Requests that a coordinator turned into a delete, with the most advanced clock at that time.
@@ -204,7 +201,6 @@ struct Write {
 }
 
 #[derive(Clone, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "they are independent facts about the event")]
 struct Minted {
     key: Key,
     /// `None` = a delete.
@@ -233,9 +229,9 @@ struct Minted {
     /// Whether all nodes that knew this event's past have forgotten it. A surviving copy of its
     /// value may then spread again as a sibling of the values that it superseded.
     past_is_forgotten: bool,
-    /// Whether some of those nodes have. They replicate the event without its past until they sync
-    /// with a node that knows it.
-    past_is_disputed: bool,
+    /// The fault after which some of those nodes have. They replicate the event without its past
+    /// until they sync with a node that knows it.
+    disputed_by: Option<Cause>,
     /// The request that it carried out.
     request: Option<RequestId>,
     /// Whether a replica that held its value has stored the removal of it.
@@ -336,11 +332,10 @@ impl History {
                 perhaps.extend(at_most);
                 let is_seen = |it| at_most.contains(it) || gone.contains(it) || forged.covers(*it);
                 let unseen = mint.replaced.iter().find(|&dot| !is_seen(dot));
-                // The cap on losing values does not apply to a write with a context.
-                let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
-                if let Some(unseen) = unseen.filter(|_| !may_drop) {
-                    let text = format!("{dot} replaced {unseen}, which its writer had not seen");
-                    self.violate("D2 no concurrent write is dropped", key, text);
+                if let Some(&unseen) = unseen {
+                    // The cap on losing values does not apply to a write with a context.
+                    let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
+                    self.on_unseen_dropped(&mint, unseen, may_drop);
                 }
             }
         }
@@ -368,7 +363,7 @@ impl History {
             holders: BTreeSet::new(),
             copied: BTreeSet::new(),
             past_is_forgotten: false,
-            past_is_disputed: false,
+            disputed_by: None,
             request: mint.request,
             is_removed: false,
         };
@@ -377,6 +372,14 @@ impl History {
             self.expire_at_once(mint.key, dot, request);
         }
         self.expire_retry((partition, dot), mint.request);
+    }
+
+    fn on_unseen_dropped(&mut self, mint: &Mint<'_>, unseen: Dot, may_drop: bool) {
+        let cause = Cause::new("a write without a context", self.now_us..=self.now_us);
+        if !self.excuse(DROPPED_LOSER, mint.key, may_drop.then_some(cause.at(mint.place))) {
+            let text = format!("{} replaced {unseen}, which its writer had not seen", mint.dot);
+            self.violate("D2 no concurrent write is dropped", mint.key, text);
+        }
     }
 
     /// Takes back an event that no disk has stored, because its dot is about to name another.
@@ -407,30 +410,6 @@ impl History {
         if let Some(event) = self.events.get_mut(&(partition, dot)) {
             event.copied.insert(place);
         }
-    }
-
-    /// Records that a node found corruption, so its knowledge of superseded events is unreliable.
-    /// So is that of nodes with earlier corruption.
-    pub fn forgot(&mut self, place: Place) {
-        self.forgetful.insert(place);
-        for event in self.events.values_mut() {
-            event.copied.remove(&place);
-            if event.holders.remove(&place) {
-                event.past_is_disputed = true;
-                event.past_is_forgotten |= event.holders.is_subset(&self.forgetful);
-            }
-        }
-    }
-
-    /// Whether a fault has destroyed an event of a key, or all knowledge of what one replaced.
-    pub(crate) fn has_losses(&self, key: &Key) -> bool {
-        let Some((facts, home)) = self.keys.get(key).and_then(|it| Some((it, it.home?))) else {
-            return false;
-        };
-        facts.dots.iter().any(|&dot| {
-            self.is_lost((home, dot))
-                || self.events.get(&(home, dot)).is_some_and(|it| it.past_is_forgotten)
-        })
     }
 
     /// The events that a write produced.
@@ -608,7 +587,7 @@ impl History {
             .flatten()
             .copied()
             .collect();
-        let (mut found, mut is_excused) = (Vec::new(), false);
+        let (mut found, mut excused) = (Vec::new(), Vec::new());
         for &dot in &facts.dots {
             let Some(event) = self.events.get(&(partition, dot)) else { continue };
             let write = event.write.and_then(|id| self.writes.get(&id));
@@ -617,17 +596,17 @@ impl History {
                 // A retry or an expiry change writes a value twice, and one copy may have been
                 // superseded.
                 let copies = event.value.as_ref().and_then(|value| facts.by_value.get(value));
-                let mut copies = copies.into_iter().flatten().copied();
+                let copies = copies.into_iter().flatten().copied();
                 // Of a silently lost write, only its dot may survive, or its value in a later
                 // record. Neither says what it superseded.
-                let is_lost = |it: &Dot| self.unstored.contains(&(partition, *it));
+                let is_lost = |it: &Dot| self.is_lost((partition, *it));
                 let replacer = |copy| replacers(copy).find(|it| !is_lost(it));
                 if copies.clone().all(|copy| replacer(copy).is_some()) {
                     let by = replacer(dot).map(|it| format!(" by {it}")).unwrap_or_default();
                     let text = format!("{dot} was replaced{by} but has reappeared");
                     found.push(("T1 no replaced value reappears", text, Dots::default()));
-                } else if copies.all(|copy| replacers(copy).next().is_some()) {
-                    is_excused = true;
+                } else if copies.clone().all(|copy| facts.replaced.contains(&copy)) {
+                    excused.extend(self.loss_of(key, |_, later| later.past.contains(&dot)));
                 }
                 if fate == Fate::Refused {
                     let text = format!("{dot} was refused but is present");
@@ -642,13 +621,18 @@ impl History {
                 })
             {
                 let dots = write.map_or_else(|| [dot].into(), |write| write.dots.clone());
+                if dots.iter().any(|&copy| self.is_forfeit(partition, facts, copy)) {
+                    let cause = Cause::new("a forged context", event.at_us..=self.now_us);
+                    excused.push((FORFEIT, cause));
+                    continue;
+                }
                 let text =
                     format!("{dot} was acknowledged, but no surviving version descends from it");
                 found.push(("D1 no acknowledged write is lost", text, dots));
             }
         }
-        if is_excused {
-            self.excused.insert(key.clone());
+        for (reason, cause) in excused {
+            self.excuse(reason, key, Some(cause));
         }
         for (invariant, text, lost) in found {
             if self.has_copy(partition, &lost) || !self.excuses(partition, key, &lost) {
@@ -660,16 +644,6 @@ impl History {
     /// Checks batch atomicity, and describes the violation if only some of the writes are stored.
     /// If a disk acknowledged a part without storing it, the keys are excused instead.
     pub fn partial_batch(&mut self, batch: &[WriteId]) -> Option<(Key, String)> {
-        for id in batch {
-            let Some((key, dots)) = self.writes.get(id).map(|w| (w.key.clone(), w.dots.clone()))
-            else {
-                continue;
-            };
-            let home = self.keys.get(&key).and_then(|facts| facts.home);
-            if home.is_some_and(|home| self.excuses(home, &key, &dots)) {
-                return None;
-            }
-        }
         let stored = |id: &&WriteId| {
             self.writes.get(id).is_some_and(|write| {
                 let home = self.keys.get(&write.key).and_then(|facts| facts.home);
@@ -680,7 +654,11 @@ impl History {
         let done = batch.iter().filter(stored).count();
         let missing = batch.iter().find(|id| !stored(id)).filter(|_| done > 0)?;
         let key = self.writes.get(missing).map_or_else(|| Key::plain(""), |w| w.key.clone());
-        Some((key, format!("{done} of the {} writes of {batch:?} are stored", batch.len())))
+        let cause = batch.iter().find_map(|id| {
+            self.loss_of_write(*id).or_else(|| self.lost_batch_logs.get(id).copied())
+        });
+        let text = format!("{done} of the {} writes of {batch:?} are stored", batch.len());
+        (!self.excuse(LOST_WRITE, &key, cause)).then_some((key, text))
     }
 
     /// Every key that clients wrote to.
@@ -746,7 +724,6 @@ impl History {
             self.events.get(&(partition, *other)).is_some_and(|event| event.may_know(dot))
         };
         self.is_deleted(partition, facts, dot)
-            || self.is_forfeit(partition, facts, dot)
             || live.iter().any(knows)
             || self.went_with_retry(partition, facts, dot, live)
     }

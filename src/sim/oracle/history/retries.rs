@@ -62,14 +62,15 @@ impl History {
     }
 
     /// Whether the coordinator must remember an event that it minted earlier: either since its last
-    /// start, or on a disk that has never lost data.
+    /// start, or on a disk that has been whole since.
     fn remembers(&self, mint: &Mint<'_>, earlier: Dot) -> bool {
         let event = (mint.partition, earlier);
         let is_kept = self.events.get(&event).is_some_and(|event| {
-            event.holders.contains(&mint.place) && !self.forgetful.contains(&mint.place)
+            event.holders.contains(&mint.place)
+                && self.forgetful.get(&mint.place).is_none_or(|fault| fault.until_us < event.at_us)
         });
         let is_own = earlier.actor.tag() == mint.dot.actor.tag();
-        earlier.actor == mint.dot.actor || is_own && is_kept && !self.unstored.contains(&event)
+        earlier.actor == mint.dot.actor || is_own && is_kept && !self.is_lost(event)
     }
 
     /// An event and all events that have it in their causal past.
@@ -107,11 +108,6 @@ impl History {
             })
         };
         self.events_of(key).into_iter().filter(is_retry).collect()
-    }
-
-    /// Whether a disk acknowledged an event of this write without storing it.
-    pub(crate) fn is_write_lost(&self, id: WriteId) -> bool {
-        self.dots_of(id).any(|dot| self.unstored.iter().any(|(_, other)| *other == dot))
     }
 }
 

@@ -8,6 +8,7 @@ use peerage_core::hash::{Key, PartitionId};
 
 use super::dots::Dots;
 use super::{History, WriteId};
+use crate::trace::excuses::{Cause, FORGOTTEN_PAST};
 
 const S1: &str = "S1 session reads are monotonic";
 
@@ -72,18 +73,20 @@ impl History {
                 || self.went_with_retry(partition, facts, *dot, &shown)
         };
         // A write that came after the session last saw the value removed told the session nothing.
-        let is_disputed = |dot: &Dot| {
+        let dispute = |dot: &Dot| {
+            let all = facts.dots.iter().filter_map(event);
+            let cause = all.filter(|it| it.may_know(*dot)).find_map(|it| it.disputed_by)?;
             let mut events = who_know(dot).into_iter();
-            let mut all = facts.dots.iter().filter_map(event);
-            all.any(|event| event.past_is_disputed && event.may_know(*dot))
-                && events.all(|event| event.past_is_disputed || event.at_us > witnessed.gone[dot])
+            events
+                .all(|event| event.disputed_by.is_some() || event.at_us > witnessed.gone[dot])
+                .then_some(cause.until(self.now_us))
         };
         let back = shown.iter().filter(is_back);
         let back =
-            back.map(|dot| (*dot, "reappeared after the session saw it removed", is_disputed(dot)));
+            back.map(|dot| (*dot, "reappeared after the session saw it removed", dispute(dot)));
         let missed = witnessed.seen.iter().filter(|dot| has_all && !is_known(dot));
-        let missed = missed.map(|dot| (*dot, "is missing although the session saw it", false));
-        let broken: Vec<(Dot, &str, bool)> = back.chain(missed).collect();
+        let missed = missed.map(|dot| (*dot, "is missing although the session saw it", None));
+        let broken: Vec<(Dot, &str, Option<Cause>)> = back.chain(missed).collect();
         let mut gone: Dots = shown
             .iter()
             .filter(|dot| is_only(dot))
@@ -98,10 +101,10 @@ impl History {
         witnessed.seen.retain(|dot| !gone.contains(dot));
         witnessed.seen.extend(shown.iter().filter(|dot| is_only(dot)));
         witnessed.gone.extend(gone.into_iter().map(|dot| (dot, self.now_us)));
-        for (dot, what, is_disputed) in broken {
-            if is_disputed {
-                self.excused.insert(key.clone());
-            } else if !self.excuses(partition, key, &[dot].into()) {
+        for (dot, what, dispute) in broken {
+            if !self.excuse(FORGOTTEN_PAST, key, dispute)
+                && !self.excuses(partition, key, &[dot].into())
+            {
                 self.violate(S1, key, format!("{dot} {what}"));
             }
         }

@@ -151,7 +151,7 @@ fn a_rebuilding_replica_passes_on_no_causal_past() {
 fn values_replaced_by_a_lost_write_may_reappear() {
     for live in [&[1][..], &[1, 2]] {
         let (mut history, key) = two_writes(&[dot(1, 1)], Claim::Known);
-        history.note_lost(0, vec![(HOME, dot(2, 1))]);
+        history.note_lost("lost_write", 0, vec![(HOME, dot(2, 1))]);
         history.settled(HOME, &key, &live.iter().copied().map(value).collect::<Vec<_>>());
         assert_eq!((found(&history), history.excused()), (vec![], 1));
     }
@@ -166,7 +166,7 @@ fn a_lost_write_is_not_excused_if_another_disk_stored_it() {
         if has_copy {
             history.copied(1, HOME, dot(2, 1));
         }
-        history.note_lost(0, vec![(HOME, dot(2, 1))]);
+        history.note_lost("lost_write", 0, vec![(HOME, dot(2, 1))]);
         history.settled(HOME, &key, &[value(1)]);
         let expected = if has_copy { vec!["D1 no acknowledged write is lost"] } else { vec![] };
         assert_eq!(found(&history), expected);
@@ -351,6 +351,10 @@ fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
     history.put(&key, &Object { entries: vec![winner, loser], ..Object::default() });
     for (unix_ms, is_counted) in [(99, false), (100, true)] {
         history.note_time(unix_ms);
-        assert_eq!(history.exemptions().map(|it| it.1), [is_counted, false, false, false]);
+        history.count_races();
+        assert_eq!(
+            history.excuses.iter().any(|it| it.0 == super::exemptions::EXPIRED_LOSER),
+            is_counted
+        );
     }
 }

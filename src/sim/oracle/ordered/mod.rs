@@ -22,15 +22,18 @@ use peerage_core::shard::{
     ACCEPTOR_BUCKET, AcceptedEntry, LEDGER_BUCKET, PAGE_BUCKET, RESULT_BUCKET, Record, UNDO_BUCKET,
 };
 
+use super::clocks::Clocks;
 use super::ledger::Event;
 use super::linearizability::{self, Action, Call, Observed};
 use super::write_observer::PutId;
 use super::{GroundTruth, History, WriteId};
 use crate::scenario::keyspace::{VOTED_PREFIX, bucket_of};
 use crate::scenario::{Place, Request};
+use crate::trace::excuses::Reason;
 pub(crate) use provisional::void_lost_writes;
 
 pub(crate) const L1: &str = "L1 operations through the log are linearizable";
+const DAMAGED_VOTER: Reason = Reason::anomaly("a damaged replica voted behind a gap in its log");
 
 /// The write that each value belongs to.
 type Values = BTreeMap<(Key, Bytes), WriteId>;
@@ -139,9 +142,9 @@ impl Ordered {
     }
 
     /// Judges the whole history of the ordered keys.
-    pub(crate) fn check(&mut self, history: &mut History, has_true_clocks: bool) {
+    pub(crate) fn check(&mut self, history: &mut History, clocks: &Clocks) {
         let Self { calls, unordered_reads, .. } = self;
-        let mut found = linearizability::check(calls, has_true_clocks);
+        let mut found = linearizability::check(calls, clocks, history);
         for (key, value, at_us) in unordered_reads.iter() {
             let mut steps =
                 calls.iter().filter(|call| call.began_us <= *at_us).flat_map(|it| &it.steps);
@@ -230,10 +233,11 @@ pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
             .extend(item.dots.iter().map(|&dot| ((place, (partition, dot)), item.key.clone())));
     }
     let event = (partition, slot.before);
-    if slot.before.seq > 0
-        && !truth.budget.damaged.contains(&place)
-        && !truth.is_on_disk(place, event)
-    {
+    if slot.before.seq > 0 && !truth.is_on_disk(place, event) {
+        let cause = truth.unrepaired(place);
+        if truth.history.excuses.grant(DAMAGED_VOTER, None, cause) {
+            return;
+        }
         let text = format!("n{} accepted the slot after {}, which it lacks", place + 1, event.1);
         truth.violate("L3 a replica accepts slots without gaps", text);
     }

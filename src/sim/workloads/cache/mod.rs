@@ -20,7 +20,8 @@ use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::{Family, SimRng};
-use crate::trace::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
+use crate::oracle::clocks::INVERTED_TIMESTAMPS;
+use crate::trace::excuses::LOST_WRITE;
 use crate::world::World;
 use oracle::History;
 
@@ -172,17 +173,15 @@ pub(crate) fn check_final_state(world: &mut World) {
         world.clients.family::<Cachers>().histories.iter().enumerate().filter(|_| is_read)
     {
         books.check("Y1");
-        let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));
-        let has_wrong_clocks = world.truth.health.clock_error_us > 0;
+        let (key, truth) = (Key::plain(name(key)), &world.truth);
         let is_excused = |older, newer| {
-            books.excuses(LOST_WRITE, has_lost_events)
-                || books.excuses(
-                    INVERTED_TIMESTAMPS,
-                    has_wrong_clocks && history.outranks(older, newer),
-                )
+            let inversion = history.inversion_us(older, newer);
+            let clock = inversion.and_then(|period_us| truth.clocks.wrong_during(period_us));
+            books.excuse(LOST_WRITE, &key, truth.history.loss_among(history.events_after(older)))
+                || books.excuse(INVERTED_TIMESTAMPS, &key, clock)
         };
         if let Err(text) = history.check(is_excused) {
-            world.truth.history.violate(oracle::INVARIANT, &Key::plain(name(key)), text);
+            world.truth.history.violate(oracle::INVARIANT, &key, text);
         }
     }
 }

@@ -5,6 +5,7 @@
 //! bring an older value back without any eviction.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use peerage_core::causality::Dot;
 use peerage_core::hash::PartitionId;
@@ -64,19 +65,24 @@ impl History {
         self.writes.iter().flatten().count()
     }
 
-    pub(super) fn events(&self) -> impl Iterator<Item = (PartitionId, Dot)> {
-        self.events.iter().copied()
+    /// The events that wrote a newer value than this one.
+    pub(super) fn events_after(&self, older: usize) -> impl Iterator<Item = (PartitionId, Dot)> {
+        let is_newer = move |dot| self.versions.get(&dot).is_some_and(|version| version.0 > older);
+        self.events.iter().copied().filter(move |&(_, dot)| is_newer(dot))
     }
 
     fn is_acknowledged(&self, number: usize) -> bool {
         self.writes.get(number).is_some_and(Option::is_some)
     }
 
-    /// Whether some attempt of the older write has a later timestamp than one of the newer.
-    pub(super) fn outranks(&self, older: usize, newer: usize) -> bool {
+    /// The period of two writes, if some attempt of the older has a later timestamp than one of the
+    /// newer.
+    pub(super) fn inversion_us(&self, older: usize, newer: usize) -> Option<RangeInclusive<u64>> {
         let timestamps =
             |number| self.versions.values().filter(move |it| it.0 == number).map(|it| it.1);
-        timestamps(older).max() >= timestamps(newer).min()
+        let from_us = self.writes[..older].iter().flatten().max().copied().unwrap_or(0);
+        (timestamps(older).max() >= timestamps(newer).min())
+            .then_some(from_us..=self.writes[newer]?)
     }
 
     /// `is_excused` says whether an older value may show in place of a newer one.

@@ -23,7 +23,7 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimRng};
-use crate::trace::account::LOST_WRITE;
+use crate::trace::excuses::LOST_WRITE;
 use crate::world::World;
 use oracle::History;
 
@@ -209,10 +209,10 @@ pub(crate) fn check_final_state(world: &mut World) {
     let ChainWriters { each, history, .. } = world.clients.family();
     let Some(last) = each.first().and_then(|it| it.context.as_ref()) else { return };
     world.env.books.check("D6");
-    let has_lost_events = history.events().any(|event| world.truth.history.is_lost(event));
-    if let Err(text) = history.check(&last.seen)
-        && !world.env.books.excuses(LOST_WRITE, has_lost_events)
-    {
-        world.truth.history.violate(oracle::INVARIANT, &Key::plain(KEY), text);
+    let (key, truth) = (Key::plain(KEY), &mut world.truth.history);
+    for (value, text) in history.violations(&last.seen) {
+        if !truth.excuse(LOST_WRITE, &key, truth.loss_among(history.events_of(value))) {
+            return truth.violate(oracle::INVARIANT, &key, text);
+        }
     }
 }

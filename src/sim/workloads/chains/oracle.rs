@@ -25,7 +25,8 @@ pub(super) struct History {
     doubled: BTreeSet<usize>,
     /// The writes that were made in a healthy cluster, as their predecessors were.
     calm: BTreeSet<usize>,
-    violation: Option<String>,
+    /// What went wrong with each value at a leader.
+    misled: BTreeMap<usize, String>,
 }
 
 #[derive(Debug)]
@@ -67,14 +68,14 @@ impl History {
             if let Some(old) = self.writes[value].predecessor.filter(|&old| holds(old)) {
                 self.doubled.insert(value);
                 if is_led && record.dots.contains(&dot) {
-                    self.violation.get_or_insert(format!("the leader of {value} kept {old}"));
+                    self.misled.insert(value, format!("the leader of {value} kept {old}"));
                 }
             }
         }
         for &value in record.removed.iter().filter_map(|dot| self.values.get(dot)) {
             if is_led && self.writes[value].successors == 0 && !holds(value) {
                 let text = format!("{:?} replaced {value}, which no writer had seen", record.dots);
-                self.violation.get_or_insert(text);
+                self.misled.insert(value, text);
             }
         }
         self.values.extend(held);
@@ -84,21 +85,26 @@ impl History {
         self.writes.iter().filter(|it| it.is_acknowledged).count()
     }
 
-    pub(super) fn events(&self) -> impl Iterator<Item = (PartitionId, Dot)> {
-        self.events.iter().copied()
+    /// The events of a write and of its predecessor.
+    pub(super) fn events_of(&self, value: usize) -> impl Iterator<Item = (PartitionId, Dot)> {
+        let values = [value, self.writes[value].predecessor.unwrap_or(value)];
+        let is_wanted = move |dot| self.values.get(&dot).is_some_and(|it| values.contains(it));
+        self.events.iter().copied().filter(move |&(_, dot)| is_wanted(dot))
     }
 
-    /// Judges the history, given the values that the key has in the end.
-    pub(super) fn check(&self, last: &[usize]) -> Result<(), String> {
-        self.violation.clone().map_or(Ok(()), Err)?;
-        if let Some(value) = self.doubled.intersection(&self.calm).next() {
-            return Err(format!("{value} became a sibling of the write that returned its context"));
+    /// What went wrong with each value, given those that the key has in the end.
+    pub(super) fn violations(&self, last: &[usize]) -> BTreeMap<usize, String> {
+        let mut found = self.misled.clone();
+        for &value in self.doubled.intersection(&self.calm) {
+            let text = format!("{value} became a sibling of the write that returned its context");
+            found.entry(value).or_insert(text);
         }
         for (value, it) in self.writes.iter().enumerate() {
             if it.is_acknowledged && !it.deletes && it.successors == 0 && !last.contains(&value) {
-                return Err(format!("{value} is gone, although no writer had seen it"));
+                let text = format!("{value} is gone, although no writer had seen it");
+                found.entry(value).or_insert(text);
             }
         }
-        Ok(())
+        found
     }
 }

@@ -10,7 +10,7 @@ use peerage_core::hash::Key;
 
 use super::Mergers;
 use crate::scenario::Place;
-use crate::trace::account::LOST_WRITE;
+use crate::trace::excuses::LOST_WRITE;
 use crate::world::World;
 
 const SWEPT: &str = "X4 chunks and their heads agree";
@@ -31,7 +31,8 @@ pub(super) fn await_sweeps(world: &mut World) {
             continue;
         }
         for (key, text) in defects {
-            if !world.env.books.excuses(LOST_WRITE, super::has_lost_events(world, key)) {
+            let loss = super::losses(world, key).pop();
+            if !world.env.books.excuse(LOST_WRITE, key, loss) {
                 world.truth.history.violate(SWEPT, key, text.clone());
             }
         }

@@ -78,7 +78,7 @@ pub(crate) fn check_cut(world: &mut World) {
     let [early, late] = [&minority, &sites.places(stocked[0])]
         .map(|places| *places.choose(&mut random).expect("a site has nodes"));
     // After a jump, timestamps may still be ahead of the clocks.
-    let has_true_time = world.env.tally.clock_jumps == 0;
+    let has_true_time = world.truth.clocks.error_us(world.env.now_us..=world.env.now_us) == 0;
     if has_true_time {
         race_deletes(world, early, &mut random);
     }

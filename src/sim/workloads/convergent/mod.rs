@@ -28,12 +28,13 @@ use crate::clients::resp::{Poll, Words, words};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimRng};
 use crate::scenario::Place;
-use crate::trace::account::LOST_WRITE;
+use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
 use crate::world::World;
 use oracle::{Call, Fate, History, Scope};
 use workload::{Action, Subject, Workload};
 
 pub(super) const BUCKET: &str = "merging";
+const OLD_SHARES: Reason = Reason::loss("below feature level 4 the reset of a counter is inexact");
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
 
@@ -210,27 +211,31 @@ pub(crate) fn check_final_state(world: &mut World) {
         }
         Some(subject.key())
     });
-    for history in world.clients.family_mut::<Mergers>().histories.values_mut() {
-        let applies = history.excuse_old_shares(|at_us| {
+    for (subject, history) in &mut world.clients.family_mut::<Mergers>().histories {
+        let cause = history.excuse_old_shares(|at_us| {
             world.truth.history.supports_since(Capability::CounterRuns, at_us)
         });
-        world.env.books.excuses("below feature level 4 the reset of a counter is inexact", applies);
+        world.env.books.excuse(OLD_SHARES, &Key::plain(subject.key()), cause);
     }
     let Mergers { histories, .. } = world.clients.family();
     for (subject, history) in histories.iter().filter(|_| is_read) {
         world.env.books.check("X1 X2");
         let key = Key::plain(subject.key());
-        let has_lost_events = has_lost_events(world, &key);
-        world.env.books.excuses(LOST_WRITE, has_lost_events && history.check(false).is_err());
-        if let Err((invariant, text)) = history.check(has_lost_events) {
+        if history.check(&[]).is_ok() {
+            continue;
+        }
+        let losses = losses(world, &key);
+        if let Err((invariant, text)) = history.check(&losses) {
             world.truth.history.violate(invariant, &key, text);
+        } else {
+            world.env.books.excuse(LOST_WRITE, &key, losses.first().copied());
         }
     }
     chunks::await_sweeps(world);
 }
 
-/// Whether a fault has destroyed the last copy of an event of a key or its chunks.
-fn has_lost_events(world: &World, key: &Key) -> bool {
-    let mut events = world.clients.family::<Mergers>().events.get(&key.bytes).into_iter().flatten();
-    events.any(|&event| world.truth.history.is_lost(event))
+/// The faults that have destroyed the last copy of an event of a key or its chunks.
+fn losses(world: &World, key: &Key) -> Vec<Cause> {
+    let events = world.clients.family::<Mergers>().events.get(&key.bytes).into_iter().flatten();
+    events.filter_map(|&event| world.truth.history.loss_among([event])).collect()
 }

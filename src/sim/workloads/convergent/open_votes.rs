@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use peerage_core::api::Capability;
+use peerage_core::hash::Key;
 use peerage_core::shard::ShownRound;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -17,9 +18,11 @@ use super::cut::{Case, PAUSE_US, POLL_US, receive};
 use crate::clients::resp::replies::Reply;
 use crate::scenario::Place;
 use crate::scenario::keyspace::VOTED_PREFIX;
+use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 
-const UNHEARD: &str = "a delete at one ran on a node that no message of the open round had reached";
+const UNHEARD: Reason =
+    Reason::loss("a delete at one ran on a node that no message of the open round had reached");
 
 /// The setup, the write that stays open, the removal, and the check with its reply.
 const CASES: [&str; 5] = [
@@ -75,14 +78,16 @@ pub(super) fn check(
     let may_miss = level == "one"
         && !voters(world).contains(&via)
         && !open.iter().all(|&round| is_known_to_leader(world, (site, via), round));
+    let began_us = world.env.now_us;
     let is_removed = case.run(world, (via, level), 2).is_some();
+    let cause = Cause::new("level one", began_us..=world.env.now_us).at(via);
     world.env.network.heal();
     world.env.keep_cuts();
     world.run_until(world.env.now_us + 2 * PAUSE_US);
     if is_open && is_removed && may_miss {
         let is_back = |reply| reply != Reply::Text(case.part(4).to_owned());
         let is_back = case.run(world, (far, "all"), 3).is_some_and(is_back);
-        world.env.books.excuses(UNHEARD, is_back);
+        world.env.books.excuse(UNHEARD, &Key::plain(case.key.clone()), is_back.then_some(cause));
     } else if is_open && is_removed {
         case.check(world, (far, "all"));
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 
 use super::workload::{Action, Shown, Subject};
 use crate::clients::resp::replies::Reply;
+use crate::trace::excuses::Cause;
 
 const EXACT: &str = "X1 a convergent counter is exact";
 const MEMBERS: &str = "X2 a convergent set or hash has the right members";
@@ -152,17 +153,18 @@ impl History {
     }
 
     /// Below feature level 4, a node's increments are one share, which an increment brings back
-    /// whole if it is concurrent with a reset. Allows that, and returns whether it has happened.
-    pub(super) fn excuse_old_shares(&mut self, had_runs_at: impl Fn(u64) -> bool) -> bool {
+    /// whole if it is concurrent with a reset. Allows that, and returns the cause if it happened.
+    pub(super) fn excuse_old_shares(&mut self, had_runs_at: impl Fn(u64) -> bool) -> Option<Cause> {
         let old_calls = self.calls.partition_point(|call| !had_runs_at(call.began_us));
-        let fails = old_calls > 0 && self.check(false).is_err();
+        let fails = old_calls > 0 && self.check(&[]).is_err();
         self.old_calls = old_calls;
-        fails && self.check(false).is_ok()
+        (fails && self.check(&[]).is_ok())
+            .then(|| Cause::new("an old feature level", 0..=self.calls[old_calls - 1].began_us))
     }
 
-    /// Checks every read. If a fault has destroyed the last copy of an event of the key, writes may
-    /// be missing, but still none may be invented or counted twice.
-    pub(super) fn check(&self, has_lost_events: bool) -> Result<(), (&'static str, String)> {
+    /// Checks every read. If a fault has destroyed the last copy of an event of the key, earlier
+    /// writes may be missing, but still none may be invented or counted twice.
+    pub(super) fn check(&self, losses: &[Cause]) -> Result<(), (&'static str, String)> {
         let invariant = if self.subject.is_counter() { EXACT } else { MEMBERS };
         if let Some(text) = &self.nonsense {
             return Err((invariant, text.clone()));
@@ -173,7 +175,7 @@ impl History {
         });
         for read in self.reads() {
             for &name in added.clone().chain(read.shown.keys()) {
-                let Some(problem) = self.problem(read, name, has_lost_events) else { continue };
+                let Some(problem) = self.problem(read, name, losses) else { continue };
                 let writes = self.calls.iter().filter(|it| it.adds(name) || it.removes(name));
                 let writes: Vec<&Call> = writes.collect();
                 return Err((invariant, format!("{name} {problem} in {read:?}; see {writes:?}")));
@@ -182,7 +184,7 @@ impl History {
         let names: BTreeSet<u64> = added.copied().collect();
         for (call, count) in self.calls.iter().filter_map(|call| Some((call, call.count?))) {
             let allows = |name: u64, shown: Shown| {
-                self.problem(&Call { shown, ..call.clone() }, name, has_lost_events).is_none()
+                self.problem(&Call { shown, ..call.clone() }, name, losses).is_none()
             };
             let least = names.iter().filter(|&&name| !allows(name, Shown::new())).count();
             let most = names.iter().filter(|&&name| allows(name, [(name, None)].into())).count();
@@ -198,13 +200,17 @@ impl History {
     }
 
     /// What is wrong with one name in the result of a read.
-    fn problem(&self, read: &Call, name: u64, has_lost_events: bool) -> Option<&'static str> {
+    fn problem(&self, read: &Call, name: u64, losses: &[Cause]) -> Option<&'static str> {
+        let may_be_lost = |add: &Call| {
+            let has_ended = |at_us| matches!(read.fate, Fate::Done(done_us) if done_us < at_us);
+            losses.iter().any(|loss| add.began_us <= loss.from_us && !has_ended(loss.from_us))
+        };
         if !read.shown.contains_key(&name) {
             let mut removals = self.calls.iter().filter(|it| it.removes(name) && read.may_see(it));
             // The newest add is the hardest to remove.
             let add = self.calls.iter().rfind(|it| it.adds(name) && read.must_see(it))?;
             let is_kept = !removals.any(|removal| removal.may_see(add));
-            return (is_kept && !has_lost_events).then_some("is missing");
+            return (is_kept && !may_be_lost(add)).then_some("is missing");
         }
         let sources = self.sources(read, name);
         if sources.is_empty() {
@@ -213,7 +219,7 @@ impl History {
             Some("is counted more than once")
         } else {
             let is_gone = sources.iter().all(|&add| self.is_removed(read, name, add));
-            (is_gone && !has_lost_events).then_some("has come back")
+            (is_gone && !may_be_lost(&self.calls[sources[0]])).then_some("has come back")
         }
     }
 

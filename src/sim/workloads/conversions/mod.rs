@@ -23,7 +23,7 @@ use crate::clients::io::Io;
 use crate::clients::resp::{Poll, words};
 use crate::machines::{Family, SimRng};
 use crate::oracle::ledger::Event;
-use crate::trace::account::LOST_WRITE;
+use crate::trace::excuses::LOST_WRITE;
 use crate::world::World;
 use model::{Subject, flatten};
 pub(crate) use opening::open;
@@ -240,9 +240,10 @@ pub(crate) fn check_final_state(world: &mut World) {
     });
     for (number, history) in world.clients.family::<Converters>().histories.iter().enumerate() {
         let Some(text) = history.wrong_read.clone() else { continue };
-        let is_lost = history.events.iter().any(|&event| world.truth.history.is_lost(event));
-        if !world.env.books.excuses(LOST_WRITE, is_lost) {
-            world.truth.history.violate(KEPT, &Key::plain(Subject(number).key()), text);
+        let key = Key::plain(Subject(number).key());
+        let loss = world.truth.history.loss_among(history.events.iter().copied());
+        if !world.env.books.excuse(LOST_WRITE, &key, loss) {
+            world.truth.history.violate(KEPT, &key, text);
         }
     }
     if is_read {

@@ -13,10 +13,11 @@ use peerage_core::api::Subcode;
 use peerage_core::limits::WRITE_TIMEOUT_MS;
 
 use crate::clients::io::Io;
+use crate::trace::excuses::{Cause, Reason};
 
 const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
 const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
-const REPEATED: &str = "a client repeated a write whose reply was not kept";
+const REPEATED: Reason = Reason::delay("a client repeated a write whose reply was not kept");
 /// The time that nodes get to find each other after a fault.
 const RECOVERY_US: u64 = 5_000_000;
 
@@ -34,7 +35,9 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
     let is_unknown =
         |line: &&str| line.starts_with("-UNKNOWN") || line.contains(r#""code":"outcome_unknown""#);
     for line in text.lines().filter(is_unknown) {
-        if io.env.books.excuses(REPEATED, Subcode::ResultForgotten.is_in(line)) {
+        let is_repeat = Subcode::ResultForgotten.is_in(line);
+        let cause = is_repeat.then(|| Cause::new("a retry", started_us..=io.env.now_us));
+        if io.env.books.excuse_keyless(REPEATED, cause) {
             continue;
         }
         io.truth.sample_health(io.env, io.hosts);

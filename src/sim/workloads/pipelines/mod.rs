@@ -7,9 +7,8 @@
 //! pipeline is refused.
 //!
 //! A client that cannot know what its keys hold (an unknown outcome, a lost connection) moves on to
-//! new ones. So it does where the documentation promises less than the model: after a write that
-//! lost to an earlier one by its timestamp (`History::has_race`), where a
-//! wrong clock may decide whether a value has expired, and once a disk has lost data.
+//! new ones. So it does where the documentation promises less than the model: where a wrong clock
+//! has inverted two timestamps or decided an expiry, and where a disk has lost a write of the key.
 
 mod model;
 
@@ -28,7 +27,7 @@ use crate::clients::pace;
 use crate::clients::resp::replies::{self, Reply};
 use crate::machines::{Env, Family, SimEvent, SimRng};
 use crate::oracle::GroundTruth;
-use crate::trace::account::{INVERTED_TIMESTAMPS, LOST_WRITE};
+use crate::oracle::clocks::{INVERTED_TIMESTAMPS, MISJUDGED_EXPIRY};
 use model::{BRIEF_TTL_MS, Command, INCREMENT, Model, SetOption};
 
 const IN_ORDER: &str = "N1 a pipeline is answered like a sequence of commands";
@@ -56,6 +55,8 @@ pub(crate) struct PipelineClient {
     model: Model,
     /// How often it has moved on to new keys.
     generation: u64,
+    /// When it sent the first pipeline on the current keys.
+    since_us: Option<u64>,
     written: u64,
     /// Commands whose reply was compared with the model.
     checked: u64,
@@ -85,6 +86,7 @@ impl PipelineClient {
             random: rng.at(Family::Wire, index, 0, 1),
             model: Model::default(),
             generation: 0,
+            since_us: None,
             written: 0,
             checked: 0,
             transcript: String::new(),
@@ -204,13 +206,16 @@ impl PipelineClient {
                 break;
             } else {
                 io.env.books.check("N1 N2");
-                let error_us = io.truth.health.clock_error_us;
-                let depends_on_clocks =
-                    keys.iter().any(|key| self.model.may_be_misjudged(key, error_us));
+                let period_us = *self.since_us.get_or_insert(sent.at_us)..=io.env.now_us;
+                let error_us = io.truth.clocks.error_us(period_us.clone());
+                let expiring = keys.iter().find(|key| self.model.may_be_misjudged(key, error_us));
                 let expected = self.model.run(command);
                 self.checked += 1;
                 if found != expected {
-                    if !depends_on_clocks && !is_excused(io, &keys) {
+                    if let Some(&key) = expiring {
+                        let cause = io.truth.clocks.wrong_during(period_us);
+                        io.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(key.clone()), cause);
+                    } else if !is_excused(io, &keys) {
                         self.report(io.truth, IN_ORDER, keys[0], &expected);
                     }
                     return self.move_on();
@@ -253,6 +258,7 @@ impl PipelineClient {
 
     fn move_on(&mut self) {
         self.generation += 1;
+        self.since_us = None;
         self.model = Model::default();
         self.transcript.clear();
     }
@@ -292,10 +298,10 @@ impl ClientFamily for PipelineClient {
 
 /// Whether the documentation allows a reply about these keys to differ from the model.
 fn is_excused(io: &mut Io<'_>, keys: &[&String]) -> bool {
-    let (history, books) = (&io.truth.history, &mut io.env.books);
+    let GroundTruth { history, clocks, .. } = &mut *io.truth;
     keys.iter().map(|&key| Key::plain(key.clone())).any(|key| {
-        books.excuses(LOST_WRITE, history.has_losses(&key))
-            || books.excuses(INVERTED_TIMESTAMPS, history.has_race(&key))
+        history.excuse_by_losses(&key)
+            || history.excuse(INVERTED_TIMESTAMPS, &key, history.inversion(&key, clocks))
     })
 }
 

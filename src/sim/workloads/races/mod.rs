@@ -9,7 +9,7 @@
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!
-//! A value may also expire early or late by twice the run's largest clock error.
+//! A value may also expire early or late by twice the largest clock error since its key's first use.
 
 mod checker;
 mod model;
@@ -33,13 +33,16 @@ use crate::clients::io::Io;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
+use crate::oracle::clocks::MISJUDGED_EXPIRY;
+use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 use checker::{Call, Loser, Outcome, Role};
 use model::{Command, WRONG_TYPE};
 use partitioner::Partitioner;
 use workload::{BRIEF_TTL_MS, Form, Operation, RaceKey, Workload};
 
-const EARLY_LOSER: &str = "clocks disagreed on the expiry of a value with a sibling";
+const EARLY_LOSER: Reason =
+    Reason::anomaly("clocks disagreed on the expiry of a value with a sibling");
 const ONE_ORDER: &str = "K1 the writes of a key have one order";
 /// How the names of the racers' keys begin.
 const PREFIX: &str = "log:{race";
@@ -376,12 +379,22 @@ pub(crate) fn check_final_state(world: &mut World) {
     }
     for key in keys {
         world.env.books.check("K1");
-        let (races, error_us) =
-            (world.clients.family::<Races>(), world.truth.health.clock_error_us);
-        let Err(text) = checker::check(races.history(key), error_us) else { continue };
+        let (races, name) = (world.clients.family::<Races>(), Key::plain(key.name()));
+        if checker::check(races.history(key), 0).is_ok() {
+            continue;
+        }
+        let from_us = races.history(key).iter().map(|call| call.began_us).min().unwrap_or(0);
+        let period_us = from_us..=world.env.now_us;
+        let error_us = world.truth.clocks.error_us(period_us.clone());
+        let Err(text) = checker::check(races.history(key), error_us) else {
+            let cause = world.truth.clocks.wrong_during(period_us);
+            world.env.books.excuse(MISJUDGED_EXPIRY, &name, cause);
+            continue;
+        };
         let lenient = checker::check_with_losers(races.history(key), races.losers(key), error_us);
-        if !world.env.books.excuses(EARLY_LOSER, lenient.is_ok()) {
-            world.truth.history.violate(ONE_ORDER, &Key::plain(key.name()), text);
+        let cause = lenient.is_ok().then(|| Cause::new("an old feature level", period_us));
+        if !world.env.books.excuse(EARLY_LOSER, &name, cause) {
+            world.truth.history.violate(ONE_ORDER, &name, text);
         }
     }
 }

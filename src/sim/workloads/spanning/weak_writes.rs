@@ -27,13 +27,14 @@ use crate::machines::{Family, SimEvent};
 use crate::oracle::ledger::Event;
 use crate::scenario::Place;
 use crate::scenario::keyspace::WEAK_PREFIX;
-use crate::trace::account::LOST_WRITE;
+use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
 use crate::workloads::final_reads::finish_reads;
 use crate::world::World;
 
 const NOT_UNDONE: &str = "SP3 a transaction undoes no write at one";
-const UNHEARD: &str = "during a fault, a delete at one missed a transaction";
-const UNAWARE: &str = "a delete at one and a transaction ran before either heard of the other";
+const UNHEARD: Reason = Reason::loss("during a fault, a delete at one missed a transaction");
+const UNAWARE: Reason =
+    Reason::loss("a delete at one and a transaction ran before either heard of the other");
 pub(crate) const CONNECTIONS: usize = 2;
 /// Ends the name of the transaction's first key.
 const HOME: &str = ":home";
@@ -196,19 +197,22 @@ impl Trial {
     }
 
     /// Whether the transaction's value may be the key's last.
-    fn may_stay_changed(&self, world: &mut World) -> bool {
+    fn may_stay_changed(&self, world: &mut World, key: &Key) -> bool {
         let Some(changed_us) = self.acknowledged_us.and(self.changed_us) else {
             return self.acknowledged_us.is_none();
         };
-        let World { truth, env, hosts, .. } = world;
-        let is_lost = |&event: &Event| {
-            truth.history.is_lost(event) || !(0..hosts.len()).any(|it| truth.is_on_disk(it, event))
-        };
+        let World { truth, env, .. } = world;
         let (from_us, to_us) = (self.began_us.saturating_sub(RECOVERY_US), changed_us + HEARING_US);
         let was_calm = truth.health.after_calm(from_us, to_us - from_us) == Some(to_us);
-        env.books.excuses(UNAWARE, self.witness.as_ref().is_some_and(Witness::missed_each_other))
-            || self.deletes && env.books.excuses(UNHEARD, !was_calm)
-            || env.books.excuses(LOST_WRITE, self.events.iter().any(is_lost))
+        let cause = Cause::new("level one", self.began_us..=changed_us);
+        let is_unaware = self.witness.as_ref().is_some_and(Witness::missed_each_other);
+        env.books.excuse(UNAWARE, key, is_unaware.then_some(cause))
+            || env.books.excuse(UNHEARD, key, (self.deletes && !was_calm).then_some(cause))
+            || env.books.excuse(
+                LOST_WRITE,
+                key,
+                truth.history.loss_among(self.events.iter().copied()),
+            )
     }
 }
 
@@ -242,9 +246,12 @@ pub(super) fn check_final_state(world: &mut World) {
         if trial.acknowledged_us.is_some() {
             world.env.books.check("SP3");
         }
-        if matches!(value, Reply::Text(text) if text == CHANGED) && !trial.may_stay_changed(world) {
+        let key = Key::plain(key(number));
+        if matches!(value, Reply::Text(text) if text == CHANGED)
+            && !trial.may_stay_changed(world, &key)
+        {
             let text = format!("the transaction's value remains after {trial:?}");
-            world.truth.history.violate(NOT_UNDONE, &Key::plain(key(number)), text);
+            world.truth.history.violate(NOT_UNDONE, &key, text);
         }
     }
 }
@@ -267,7 +274,7 @@ mod tests {
             let scenario = Scenario::from_toml(&format!("seed = {seed}\n{text}")).unwrap();
             let outcome = run(scenario, false);
             assert_eq!(outcome.violations, []);
-            outcome.account().exemptions.contains_key(UNAWARE)
+            outcome.account().exemptions.contains_key(UNAWARE.text)
         }));
     }
 }

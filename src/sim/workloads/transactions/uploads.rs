@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use peerage_core::api::RequestId;
 use peerage_core::api::collection::{Kind, KindExt};
+use peerage_core::hash::Key;
 use rand::RngExt as _;
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::machines::Family;
 use crate::machines::clock::UNIX_MS_START;
+use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::world::{POLL_US, World};
 
 const WHOLE: &str = "M7 a read in parts shows one whole upload";
@@ -109,7 +111,8 @@ impl Uploads {
         let mut random = io.env.rng_now(Family::Wire, self.links[0].client, 4);
         let is_over = if reply["code"] == "aborted" {
             // Only a clock that jumps can make an upload expire so soon.
-            if io.env.tally.clock_jumps == 0 {
+            let cause = io.truth.clocks.wrong_during(self.next_upload_us..=io.env.now_us);
+            if !io.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(KEY), cause) {
                 io.truth.violate(COMPLETES, format!("part {part} of upload {generation}: {reply}"));
             }
             true

@@ -116,7 +116,7 @@ impl Disks<'_> {
                 }
                 // Recovery discards what looks like a torn tail, and no node can detect that loss.
                 self.truth.ledger.note_false_ack(place, &torn);
-                self.truth.history.note_lost(place, torn);
+                self.truth.history.note_lost("rot", place, torn);
                 self.truth.ledger.note_corruption(place, file, &changed);
                 self.env.tally.rotten_bits += 1;
                 self.env.trace.note(

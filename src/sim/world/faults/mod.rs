@@ -62,6 +62,7 @@ impl World {
             }
             self.start(place);
         }
+        self.truth.clocks.observe("heal", &self.hosts, self.env.now_us);
         // Events for paused nodes and slow disks were deferred until then. Let them run now, or
         // they would reach a healthy node late.
         self.run_until(settled_us);
@@ -117,7 +118,6 @@ impl World {
                 self.env.tally.clock_jumps += 1;
                 self.truth.note_time(&self.hosts, self.env.now_us);
                 self.hosts[place].clock.skew_ms = jump_ms;
-                self.truth.health.add_clock_error(jump_ms.unsigned_abs().saturating_mul(1_000));
             }
             Fault::Link(from, to, fault) => {
                 is_injected = fault != LinkFault::CutShort;
@@ -135,8 +135,10 @@ impl World {
         self.env.keep_cuts();
         self.truth.sample_health(&self.env, &self.hosts);
         self.layouts.sample(&self.hosts, &mut self.truth);
+        self.truth.clocks.observe(fault.word(), &self.hosts, self.env.now_us);
         if is_injected {
             self.env.books.faults.push(&fault, self.env.now_us);
+            self.truth.note_damage(&fault, self.env.now_us);
         }
         is_injected
     }

@@ -166,10 +166,9 @@ impl Operator {
                 || intact.any(|&owner| truth.ledger.has_held(owner, (partition, dot)))
         };
         let lost: Vec<_> = truth.ledger.held(place).copied().filter(|it| !is_safe(it)).collect();
-        for other in 0..hosts.len() {
-            truth.history.note_lost(other, lost.clone());
-        }
-        truth.history.forgot(place);
+        let fault = "replace or force_remove";
+        truth.history.note_gone(fault, place, lost);
+        truth.history.forgot_after(fault, place);
         truth.ring.has_losses = true;
     }
 

@@ -33,15 +33,11 @@ impl World {
             NodeFault::Drift(ppm) => {
                 self.env.tally.clock_jumps += 1;
                 self.hosts[place].clock.drift(now_us, ppm);
-                // Clocks are set right soon after the workload ends.
-                let span_s = self.env.options.duration_us / 1_000_000 + 1;
-                self.truth.health.add_clock_error(ppm.unsigned_abs().saturating_mul(span_s));
             }
             NodeFault::Freeze(span_us) => {
                 self.env.tally.clock_jumps += 1;
                 self.truth.note_time(&self.hosts, self.env.now_us);
                 self.hosts[place].clock.freeze(now_us, span_us);
-                self.truth.health.add_clock_error(span_us);
             }
             NodeFault::Reshard(shards) => {
                 self.stop(place);
@@ -157,8 +153,9 @@ impl World {
         self.truth.budget.damaged.insert(place);
         // A write of level `one` may have had its only copy here.
         let alone = self.truth.ledger.held_alone(place, self.hosts.len());
-        self.truth.history.note_lost(place, alone);
-        self.truth.history.forgot(place);
+        let fault = if disk.list().is_empty() { "wipe" } else { "restore" };
+        self.truth.history.note_lost(fault, place, alone);
+        self.truth.history.forgot_after(fault, place);
         self.promises.forget(place);
         self.truth.ring.oldest_epochs.insert(place, 0);
         self.puts.hints.forget(place);

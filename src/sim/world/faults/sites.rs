@@ -75,21 +75,24 @@ fn excuse_loss(truth: &mut GroundTruth, nodes: usize, site: usize) {
     history.on_site_gone(site);
     let (places, others): (Vec<Place>, Vec<Place>) =
         (0..nodes).partition(|&it| sites.of(it) == site);
-    let is_safe = |&event: &_| {
-        history.is_in_some_site(event) || others.iter().any(|&other| ledger.has_held(other, event))
-    };
-    let held = places.iter().flat_map(|&place| ledger.held(place).copied());
-    let lost: Vec<_> = held.filter(|event| !is_safe(event)).collect();
-    (0..nodes).for_each(|place| history.note_lost(place, lost.clone()));
     for &place in &places {
-        history.forgot(place);
+        let is_safe = |&event: &_| {
+            history.is_in_some_site(event)
+                || others.iter().any(|&other| ledger.has_held(other, event))
+        };
+        let lost = ledger.held(place).copied().filter(|event| !is_safe(event)).collect();
+        history.note_gone("lose_site", place, lost);
+        history.forgot_after("lose_site", place);
     }
     let is_logged_elsewhere = |id: &WriteId| {
         let reach = history.attempts_of(*id);
         reach.each_site().any(|other| other != site)
             || reach.cluster && places.len() <= others.len()
     };
-    batches.retain(|batch| batch.first().is_some_and(is_logged_elsewhere));
+    let firsts = batches.iter().filter_map(|batch| batch.first().copied());
+    for first in firsts.filter(|id| !is_logged_elsewhere(id)).collect::<Vec<_>>() {
+        history.note_lost_batch_log("lose_site", first);
+    }
     ring.has_losses = true;
 }
 
