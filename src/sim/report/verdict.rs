@@ -141,3 +141,40 @@ pub fn may_have_lost_writes(outcome: &Outcome) -> bool {
     has_excused_losses(outcome)
         || Class::worst(outcome).is_some_and(|worst| worst != Class::Progress)
 }
+
+#[cfg(test)]
+mod tests {
+    use peerage_core::hash::Key;
+
+    use super::*;
+    use crate::report::summary::Summary;
+    use crate::scenario::Scenario;
+    use crate::trace::excuses::{Cause, LOST_WRITE};
+
+    #[test]
+    fn no_summary_denies_a_loss_beside_a_wrong_answer_or_an_excused_loss() {
+        let text = "name = 'calm'\nnodes = 1\nduration = '1s'\n";
+        let mut outcome = crate::run::run(Scenario::from_toml(text).unwrap(), false);
+        outcome.trace.journal.notes.push(String::from("a note, so that there is a summary"));
+        outcome.trace.journal.lost = Some(0);
+        let lost = |outcome: &Outcome| Summary::of(outcome).unwrap().lost_writes;
+        for (invariant, class, expected) in [
+            ("V1 a ring change finishes", Class::Progress, Some(0)),
+            ("V1 a refused write is never applied", Class::Safety, None),
+            ("L2 a dot of a log names one write", Class::Safety, None),
+            (SCENARIO, Class::Expectation, None),
+        ] {
+            let (key, text) = (Key::plain("k"), String::new());
+            outcome.violations = vec![Violation { invariant, key, text, at_us: 0 }];
+            assert_eq!((Class::worst(&outcome), lost(&outcome)), (Some(class), expected));
+        }
+
+        outcome.violations.clear();
+        let cause = Cause::new("wipe", outcome.born_us..=outcome.born_us + 1_000_000).at(1);
+        outcome.trace.account.excuses.grant(LOST_WRITE, Some(&Key::plain("k")), Some(cause));
+        assert_eq!(lost(&outcome), None);
+        let reason = LOST_WRITE.text;
+        let line = format!("LOST, but excused: {reason} (key k; wipe on n2, 0 s to 1.0 s)");
+        assert_eq!(lines(&outcome), [line]);
+    }
+}

@@ -7,7 +7,7 @@ use peerage_core::store::FileName;
 
 use super::is_full;
 use crate::machines::Host;
-use crate::scenario::faults::Fault;
+use crate::scenario::faults::{Fault, NodeFault};
 use crate::scenario::options::Options;
 use crate::scenario::{Answered, Context, Operation, Request, Scenario};
 use crate::world::World;
@@ -105,4 +105,20 @@ fn each_missing_segment_forces_one_rebuild() {
         assert_eq!(rebuilds, [true, false, false], "segment {lost}");
     }
     assert_written(&mut world, 90);
+}
+
+#[test]
+fn a_node_is_excused_only_from_its_fault_until_its_repair() {
+    let mut world = cluster(3);
+    (0..3).for_each(|number| write(&mut world, 0, number));
+    // Peers store how far its log has come only every few seconds.
+    world.run_until(world.env.now_us + 10_000_000);
+    world.truth.on_loss_found(&world.hosts, 0);
+    assert_eq!(world.truth.unrepaired(0), None, "its own word is not enough");
+
+    assert!(world.on_fault(Fault::Node(0, NodeFault::Wipe)));
+    assert_eq!(world.truth.unrepaired(0).map(|cause| cause.name), Some("wipe"));
+    assert!(world.wait(|world| world.truth.unrepaired(0).is_none()));
+    settle(&mut world);
+    assert_written(&mut world, 3);
 }

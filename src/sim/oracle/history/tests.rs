@@ -358,3 +358,20 @@ fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
         );
     }
 }
+
+#[test]
+fn only_the_loss_of_a_related_event_excuses_a_deleted_value() {
+    for (lost, is_excused) in [(dot(1, 1), true), (dot(2, 1), false)] {
+        let (mut history, key) = two_writes(&[], Claim::Known);
+        history.now_us = 20;
+        history.begin(WriteId(3), key.clone(), Claim::Known, true);
+        history.told(WriteId(3), Fate::Acknowledged, 30, true);
+        history.note_lost("wipe", 2, vec![(HOME, lost)]);
+        history.now_us = 40;
+        let reader = Reader { began_us: 31, majority: true };
+        history.check_deletions(HOME, &key, &[value(1)], reader.into());
+        assert_eq!(found(&history).is_empty(), is_excused);
+        let excuse = (LOST_WRITE, Some(&key), Cause::new("wipe", 20..=40).at(2));
+        assert_eq!(history.excuses.iter().next(), is_excused.then_some(excuse));
+    }
+}

@@ -9,7 +9,7 @@
 //!
 //! Racers start together in bursts, and move on to new keys often, which keeps histories short.
 //!
-//! A value may also expire early or late by twice the largest clock error since its key's first use.
+//! A value may also expire early or late by twice the largest clock error in the life of its key.
 
 mod checker;
 mod model;
