@@ -114,6 +114,18 @@ class OneShard(Connections):
             with self.subTest(case):
                 self.assertEqual(heard(self.only, *case), heard(self.redis, *case))
 
+    def test_only_a_broadcast_names_several_keys_in_one_message(self):
+        def sizes(server, options):
+            client, found = self.track(server, options), []
+            client.say("MGET {m}1 {m}2 {m}3")
+            self.open(server, "MSET {m}1 v {m}2 v {m}3 v")
+            while sum(found) < 3:
+                found.append(len(client.read()[1]))
+            return found
+
+        for options in ["", "BCAST PREFIX {m}"]:
+            self.assertEqual(sizes(self.only, options), sizes(self.redis, options))
+
     def test_keys_beyond_the_memory_are_invalidated_and_prefixes_are_refused(self):
         client = self.track(self.only)
         for number in range(30):

@@ -53,6 +53,9 @@ pub(super) struct Cache {
 pub struct Stale {
     pub(super) names: BTreeSet<Bytes>,
     pub(super) is_everything: bool,
+    /// Whether one message may name several keys. Redis does that only with BCAST, and some clients
+    /// read only the first key otherwise.
+    pub(super) is_broadcast: bool,
 }
 
 #[derive(Debug)]

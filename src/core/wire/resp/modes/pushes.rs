@@ -67,21 +67,20 @@ impl Connection {
     pub fn put_stale(&self, stale: &Stale, out: &mut BytesMut) {
         let Codec::Resp(decoder) = &self.codec else { return };
         let mut writer = Writer { out, version: decoder.planner.version() };
-        if writer.version == Version::Three {
-            writer.push(2);
-            writer.bulk(b"invalidate");
-        } else if decoder.planner.subscriptions.restricts(Version::Two) {
-            writer.push(3);
-            writer.bulk(b"message");
-            writer.bulk(CHANNEL);
-        } else {
+        if writer.version == Version::Two && !decoder.planner.subscriptions.restricts(Version::Two)
+        {
             return;
         }
         if stale.is_everything {
+            begin_invalidation(&mut writer);
             return writer.null();
         }
-        writer.array(stale.names.len());
-        for name in &stale.names {
+        let keys_per_message = if stale.is_broadcast { stale.names.len() } else { 1 };
+        for (index, name) in stale.names.iter().enumerate() {
+            if index.is_multiple_of(keys_per_message) {
+                begin_invalidation(&mut writer);
+                writer.array(keys_per_message);
+            }
             writer.bulk(name);
         }
     }
@@ -161,11 +160,23 @@ impl Connection {
 
     fn send_stale(&mut self, out: &mut BytesMut) {
         let Some(Modes { cache: Some(cache), events, .. }) = self.codec.modes() else { return };
-        let stale = mem::take(&mut cache.stale);
+        let stale =
+            Stale { is_broadcast: cache.options.is_broadcast(), ..mem::take(&mut cache.stale) };
         match cache.options.redirect {
             _ if stale.names.is_empty() && !stale.is_everything => {}
             Some(target) => events.push(ModeEvent::Redirect(target, stale)),
             None => self.put_stale(&stale, out),
         }
+    }
+}
+
+fn begin_invalidation(writer: &mut Writer<'_>) {
+    if writer.version == Version::Three {
+        writer.push(2);
+        writer.bulk(b"invalidate");
+    } else {
+        writer.push(3);
+        writer.bulk(b"message");
+        writer.bulk(CHANNEL);
     }
 }
