@@ -195,6 +195,25 @@ class ClusterMode(Discovery):
         self.assertEqual(sorted(key for keys in listed for key in keys), self.KEYS)
         self.assertEqual([call(port, "DBSIZE") for port in ports], list(map(len, listed)))
 
+    def test_every_master_accepts_the_same_change_of_the_functions(self):
+        nodes, ports = self.start(2)
+        source = "#!lua name=own\nredis.register_function('one', function() return 1 end)"
+
+        def ask_all(*words):
+            return [call(port, "FUNCTION", *words) for port in ports]
+
+        self.assertEqual(ask_all("LOAD", source), ["own", "own"])
+        for port, text in [(ports[0], source + " -- changed"), (nodes[0].port, source)]:
+            self.assertRaisesRegex(ErrorReply, "exists", call, port, "FUNCTION", "LOAD", text)
+        line = self.open(ports[0])
+        line.send("FUNCTION", "DUMP")
+        dump = line.replies.read(int(line.replies.readline()[1:]))
+        self.assertEqual(ask_all("DELETE", "own"), ["OK", "OK"])
+        with self.assertRaisesRegex(ErrorReply, "not found"):
+            call(nodes[0].port, "FUNCTION", "DELETE", "own")
+        self.assertEqual(ask_all("RESTORE", dump), ["OK", "OK"])
+        self.assertEqual(call(ports[1], "FCALL", "one", 0), 1)
+
     def test_each_key_and_event_comes_from_the_master_of_its_slot(self):
         nodes, ports = self.start(4)
         line, slots = self.open(nodes[0].port), call(ports[0], "CLUSTER", "SLOTS")

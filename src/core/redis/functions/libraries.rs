@@ -89,6 +89,10 @@ impl Libraries {
         self.0.iter().map(Library::source)
     }
 
+    pub(super) fn contains(&self, source: &[u8]) -> bool {
+        self.0.iter().any(|library| library.source() == source)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Library> {
         self.0.iter()
     }

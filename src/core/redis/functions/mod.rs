@@ -24,6 +24,9 @@ pub(crate) const FETCH: &[u8] = b"(fetch)";
 /// Stands for the FLUSH of a client that may only read. It succeeds if there is nothing to delete,
 /// as it does in the releases without functions.
 pub(crate) const FLUSH_NOTHING: &[u8] = b"(flush)";
+/// Attached to a command that its client sends to every master. All of them share the libraries, so
+/// finding the change already made is no error. An older leader ignores the attachment.
+pub(crate) const IDEMPOTENT: Bytes = Bytes::from_static(b"idempotent");
 const MAY_NOT_FLUSH: &str = "NOPERM deleting functions needs the write role; nothing was applied";
 
 /// Whether a FUNCTION command may add libraries.
@@ -54,10 +57,11 @@ pub(super) fn run(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Resu
     }
     keyspace.meter().spend(stored.len() as u64 / 2)?;
     let mut libraries = Libraries::decode(&stored)?;
+    let is_idempotent = keyspace.cached_script == Some(IDEMPOTENT);
     let reply = match &arguments.at(1).to_ascii_lowercase()[..] {
-        b"load" => load(keyspace, arguments, &mut libraries)?,
-        b"restore" => restore(keyspace, arguments, &mut libraries)?,
-        b"delete" if libraries.remove(arguments.at(2)) => Value::ok(),
+        b"load" => load(keyspace, arguments, &mut libraries, is_idempotent)?,
+        b"restore" => restore(keyspace, arguments, &mut libraries, is_idempotent)?,
+        b"delete" if libraries.remove(arguments.at(2)) || is_idempotent => Value::ok(),
         b"delete" => return Err(error("Library not found")),
         b"dump" => {
             return Ok(Value::Bulk(dump::of_libraries(libraries.iter().map(Library::source))));
@@ -80,12 +84,16 @@ fn load(
     keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     libraries: &mut Libraries,
+    is_idempotent: bool,
 ) -> Result<Value, Refusal> {
     let last = arguments.len() - 1;
     if let Some(index) = (2..last).find(|&index| !arguments.is(index, "replace")) {
         return Err(error(&format!("Unknown option given: {}", arguments.shown(index, 128))));
     }
     let name = function::library_name(arguments.at(last))?;
+    if is_idempotent && libraries.contains(arguments.at(last)) {
+        return Ok(Value::Bulk(name.into()));
+    }
     if libraries.remove(name.as_bytes()) && last == 2 {
         return Err(error(&format!("Library '{name}' already exists")));
     }
@@ -97,6 +105,7 @@ fn restore(
     keyspace: &mut Keyspace<'_>,
     arguments: Arguments<'_>,
     libraries: &mut Libraries,
+    is_idempotent: bool,
 ) -> Result<Value, Refusal> {
     check_length(arguments, 4)?;
     let replaces = arguments.is(3, "replace");
@@ -107,6 +116,7 @@ fn restore(
         return Err(error(text));
     }
     dump::read_libraries(arguments.at(2), &keyspace.meter(), &mut |source| {
+        let replaces = replaces || is_idempotent && libraries.contains(source);
         let library = Library::compile(keyspace, source)?;
         if libraries.remove(library.name.as_bytes()) && !replaces {
             return Err(error(&format!("Library {} already exists", library.name)));

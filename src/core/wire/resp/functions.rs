@@ -5,7 +5,7 @@ use super::answer::Body;
 use super::plan::Planner;
 use super::pubsub::broadcast::check_flush_mode;
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::api::{self, Fault, Op, Request, Role, Session, functions_bucket};
+use crate::api::{self, Fault, Op, Port, Request, Role, Session, functions_bucket};
 use crate::redis::commands::Command;
 use crate::redis::{Arguments, Refusal, functions, script};
 use crate::wire::call::Call;
@@ -38,7 +38,10 @@ impl Planner {
         let arguments =
             stand_in.as_ref().map_or(arguments, |it| Arguments::of(it, arguments.bucket));
         // Like a script without keys, it keeps its place among all commands of the connection.
-        let single = self.transaction_of(command, arguments)?;
+        let mut single = self.transaction_of(command, arguments)?;
+        if session.audience.port == Some(Port::RedisCluster) {
+            single.statements[0].script = Some(functions::IDEMPOTENT);
+        }
         let transaction = Transaction { impact, keys: Vec::new(), has_script: true, ..single };
         let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));
         Ok(self.one(Request::new(op), Body::Evaluated { resumes: false }))
