@@ -115,7 +115,7 @@ pub(crate) const TRACKING_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const TRACKED_PREFIX_BYTES_MAX: usize = 64 * 1024;
 /// How long a node may be silent before tracking clients must flush their caches, in milliseconds.
 pub(crate) const TRACKING_TIMEOUT_MS: u64 = 2_000;
-/// Bytes of a command that MONITOR shows. The rest is cut off.
+/// Bytes of a command, or of the calls of a script, that MONITOR shows. The rest is cut off.
 pub(crate) const MONITORED_COMMAND_BYTES_MAX: usize = 1024 * 1024;
 /// Most bytes of the names that PUBSUB CHANNELS or NUMPAT collects, with 16 more for each name.
 /// Beyond that, the command fails.

@@ -147,6 +147,37 @@ class OneShard(Connections):
 
         self.assertEqual(seen(self.only), seen(self.redis))
 
+    def test_a_monitor_sees_what_transactions_and_scripts_have_run_on_any_node(self):
+        script = "EVAL \"for _, k in ipairs(KEYS) do redis.call('incr', k) end\""
+        lines = [
+            "WATCH w | SET w 1 | MULTI | DEL aborted | EXEC",
+            "MULTI | DEL discarded | DISCARD | MULTI | DEL refused | NOPE | EXEC",
+            f"MULTI | GET w | EXEC | MULTI | INFO cpu | {script} 1 q | DEL q | EXEC",
+            "EVAL redis.call('del','undeclared') 0 | EVAL redis.call('time') 0",
+            "EVAL \"return redis.call('publish', '(trace)', 'x') + 1\" 1 w",
+            *(f"{script} 1 s{number} | GET s{number}" for number in range(8)),
+            *(f"{script} 1 {{run}}{number} | INCR {{run}}" for number in range(4)),
+            *(f"{script} 2 shared t{number}" for number in range(4)),
+            "ECHO end | ",
+        ]
+
+        def seen(server):
+            monitor, found = self.open(server, "MONITOR"), []
+            self.open(server).socket.sendall(" | ".join(lines).replace(" | ", "\r\n").encode())
+            while not (line := monitor.read()).endswith('"end"'):
+                found.append(re.sub(r"^\S+|127\S+", "", line))
+            return found
+
+        expected = seen(self.redis)
+        for node in [self.only, self.cluster(2, "--partitions", 8)[0]]:
+            self.assertEqual(seen(node), expected)
+
+    def test_the_calls_of_a_long_script_are_cut_off(self):
+        monitor = self.open(self.only, "MONITOR")
+        script = "for i = 1, 9 do redis.call('echo', ARGV[1]) end"
+        self.open(self.only).call("EVAL", script, 0, "x" * 600_000)
+        self.assertIn('lua] "... (truncated)"', [monitor.read() for _ in range(4)][-1])
+
     def test_a_monitor_sees_other_protocols_and_the_start_of_a_long_command(self):
         monitor = self.open(self.only, "MONITOR")
         self.only.put("by-http", "value")

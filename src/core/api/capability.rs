@@ -183,6 +183,8 @@ pub enum Capability {
 
     /// A bucket may have the consistency level `available`.
     AvailableBuckets,
+    /// A leader returns the commands that a script has called, for `MONITOR`.
+    ScriptTraces,
     /// A member reports which replicas lack writes from an outage.
     LaggingReplicas,
 }
@@ -275,7 +277,7 @@ impl Capability {
             | Self::HandoverSkipsFullOwners
             | Self::ClaimedEvents
             | Self::PortAdvertisements => 5,
-            Self::AvailableBuckets | Self::LaggingReplicas => 6,
+            Self::AvailableBuckets | Self::ScriptTraces | Self::LaggingReplicas => 6,
         }
     }
 

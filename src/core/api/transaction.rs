@@ -45,6 +45,8 @@ pub struct Transaction {
     pub(crate) listing: Option<Arc<Listing>>,
     /// Set once its scripts have asked for numbers of subscribers. It needs feature level 5.
     pub(crate) receivers: Option<Box<Receivers>>,
+    /// Whether its result is to list what its scripts have called. It needs feature level 6.
+    pub(crate) is_traced: bool,
 }
 
 /// The subscribers of channels, which the coordinator has counted in so many rounds.

@@ -80,6 +80,9 @@ pub struct Evaluated {
     /// Whether it ran scripts that can never use an undeclared key.
     #[serde(skip)]
     pub(crate) is_confined: bool,
+    /// For each command of a traced transaction, a line for each call that its script has made.
+    #[serde(skip)]
+    pub(crate) trace: Vec<String>,
 }
 
 impl Value {
@@ -196,7 +199,13 @@ impl Value {
 impl Evaluated {
     /// A result without writes or messages.
     pub(crate) fn of(value: Value) -> Self {
-        Self { value, published: Vec::new(), events: Vec::new(), is_confined: false }
+        Self {
+            value,
+            published: Vec::new(),
+            events: Vec::new(),
+            is_confined: false,
+            trace: Vec::new(),
+        }
     }
 
     /// The result in a reply; `None` if the reply is a fault.

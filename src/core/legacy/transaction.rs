@@ -1,6 +1,7 @@
 //! The released encoding of a transaction. It has no field for a scope, which is therefore a last
 //! statement. A leader that does not know that statement aborts. Counts of subscribers follow in
-//! the same way. A write of a bucket's conversion is the only statement of its transaction.
+//! the same way, and then the request for a trace. A write of a bucket's conversion is the only
+//! statement of its transaction.
 
 use std::borrow::Cow;
 
@@ -15,6 +16,7 @@ use crate::hash::Key;
 /// The first word of the statement that carries a scope. No command has this name.
 const SCOPE_WORD: &[u8] = b"(scope)";
 const RECEIVERS_WORD: &[u8] = b"(receivers)";
+const TRACE_WORD: &[u8] = b"(trace)";
 const RELOCATION_WORD: &[u8] = b"(relocate)";
 
 #[derive(Serialize, Deserialize)]
@@ -62,6 +64,9 @@ impl Serialize for Transaction {
             let encoded = postcard::to_stdvec(receivers).expect("it is encoded into memory");
             statements.to_mut().push(Statement::new([RECEIVERS_WORD, &encoded].into_iter()));
         }
+        if self.is_traced {
+            statements.to_mut().push(Statement::new([TRACE_WORD].into_iter()));
+        }
         let fields = Fields {
             bucket: self.bucket,
             statements,
@@ -81,6 +86,7 @@ impl<'de> Deserialize<'de> for Transaction {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let fields = Fields::deserialize(deserializer)?;
         let mut statements = fields.statements.into_owned();
+        let is_traced = statements.pop_if(|it| it.frame == TRACE_WORD).is_some();
         let last = statements.pop_if(|it| it.frame.starts_with(RECEIVERS_WORD));
         let receivers = last.map(|it| postcard::from_bytes(&it.frame[RECEIVERS_WORD.len()..]));
         let last = statements.pop_if(|it| it.frame.starts_with(SCOPE_WORD));
@@ -98,6 +104,7 @@ impl<'de> Deserialize<'de> for Transaction {
             scope: scope.transpose().map_err(D::Error::custom)?,
             wait: None,
             needs_listing: false,
+            is_traced,
             listing: None,
             receivers: receivers.transpose().map_err(D::Error::custom)?,
         })

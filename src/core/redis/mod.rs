@@ -14,6 +14,7 @@
 //! | `eval/` | running commands on keys in memory |
 //! | `blocking` | what the blocking commands wait for |
 //! | `script/`, `functions/`, `receivers` | running Lua; stored libraries; PUBLISH in a script |
+//! | `trace` | the calls of a script, for MONITOR |
 //! | `rdb/`, `whole` | whole values in the format of Redis, and as JSON |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
 //! | `value`, `pubsub`, `notifications` | results; subscriptions and messages; keyspace events |
@@ -33,6 +34,7 @@ pub mod rdb;
 pub(crate) mod receivers;
 pub(crate) mod script;
 pub(crate) mod sentinel;
+pub(crate) mod trace;
 pub mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod wanted;

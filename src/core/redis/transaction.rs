@@ -91,6 +91,10 @@ impl Builder {
         Ok(())
     }
 
+    pub(crate) fn statements(&self) -> &[Statement] {
+        &self.statements
+    }
+
     /// The memory that its commands take.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.mark_bytes
@@ -127,6 +131,7 @@ impl Builder {
             scope: None,
             wait: None,
             needs_listing: false,
+            is_traced: false,
             receivers: None,
             listing: None,
         }

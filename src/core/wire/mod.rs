@@ -80,6 +80,8 @@ pub struct Connection {
     value_bytes_max: usize,
     /// Where its answers are counted, if anywhere.
     counters: Option<Arc<RequestCounters>>,
+    /// The commands that monitors will see when a transaction or script has been answered.
+    held_back: Option<Box<diagnostics::monitor::HeldBack>>,
     /// The last command, and when it was decoded.
     last: Option<(CommandId, Mono)>,
     /// The layout by which it places keys; 0 = none.
@@ -114,6 +116,7 @@ impl Connection {
             session: Session::default(),
             value_bytes_max,
             counters: None,
+            held_back: None,
             last: None,
             epoch: 0,
             remote: None,
@@ -391,6 +394,9 @@ impl Connection {
         }
         if let Some(evaluation) = evaluation {
             replies = replies.evaluate(evaluation, facts.now);
+        }
+        if self.held_back.is_some() {
+            self.show_answered(&replies);
         }
         match answer {
             Answer::Silence => {}

@@ -94,6 +94,9 @@ impl From<Fault> for Stop {
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Result<Value, Stop> {
     keyspace.listed.listing.clone_from(&transaction.listing);
     keyspace.scope = transaction.scope.as_deref().cloned();
+    if transaction.is_traced {
+        keyspace.trace = Some(Box::default());
+    }
     if let Some(known) = &transaction.receivers {
         keyspace.audience = Some(Box::new(Audience::new(known)));
     }

@@ -186,6 +186,7 @@ impl Call {
             run.impact = run.impact.max(own.impact);
             run.has_publish |= own.has_publish;
             run.has_script |= own.has_script;
+            run.is_traced |= own.is_traced;
             run.value_bytes_max = run.value_bytes_max.min(own.value_bytes_max);
         } else if let Some(original) = &self.original {
             let arguments = Arguments::of(&original.statement, run.bucket);

@@ -219,13 +219,18 @@ impl Pipeline {
             return self.end_sets(&run, &result.events, &written.expect("a SET writes"));
         }
         let Value::Array(values) = result.value else { unreachable!("a run has several results") };
-        let mut values = values.into_iter();
+        let (mut values, mut traces) = (values.into_iter(), result.trace.into_iter());
         for (number, _) in run {
-            let value = match self.peek(number).call.transaction().filter(|it| it.is_block) {
+            let block = self.peek(number).call.transaction().filter(|it| it.is_block);
+            let value = match block {
                 Some(block) => Value::Array(values.by_ref().take(block.statements.len()).collect()),
                 None => values.next().expect("each command has a result"),
             };
-            let result = Box::new(Evaluated::of(value));
+            let mut result = Box::new(Evaluated::of(value));
+            if !traces.as_slice().is_empty() {
+                let commands = block.map_or(1, |block| block.statements.len());
+                result.trace = traces.by_ref().take(commands).collect();
+            }
             self.end_member(number, Reply::Evaluated { result, written: written.clone() });
         }
     }

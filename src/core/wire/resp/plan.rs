@@ -16,7 +16,8 @@ use crate::redis::{Arguments, Refusal, wrong_number};
 use crate::time::Mono;
 use crate::wire::call::{self, Call};
 use crate::wire::check;
-use crate::wire::diagnostics::{AuditEvent, Excerpt, monitor};
+use crate::wire::diagnostics::monitor::Monitored;
+use crate::wire::diagnostics::{AuditEvent, Excerpt};
 use crate::wire::stats::CommandId;
 
 /// Longest part of an argument that an error quotes, in bytes.
@@ -38,7 +39,7 @@ pub(super) struct Planner {
     pub(super) modes: Option<Box<Modes>>,
     /// Whether the node has a monitor, and what that is to see of the last command.
     pub(super) is_monitored: bool,
-    pub(super) monitored: Option<String>,
+    pub(super) monitored: Option<Box<Monitored>>,
 }
 
 /// The settings that a client chose for its connection.
@@ -117,12 +118,23 @@ impl Planner {
         call.consistency = (session.consistency(), session.bucket);
         call.slot = redirect::first_slot(call.requests(), arguments.bucket);
         if self.is_monitored {
-            self.monitored = accepted.and_then(|command| monitor::words_of(command, arguments));
+            self.note_for_monitors(accepted, arguments);
         }
         if self.modes.is_some() {
             self.note(&call, accepted.map(|command| (command, arguments)), session, now);
         }
         call
+    }
+
+    /// Queued commands are left to their EXEC, which is shown even if it is refused.
+    #[cold]
+    fn note_for_monitors(&mut self, accepted: Option<&Command>, arguments: Arguments<'_>) {
+        if let Some(exec) = &mut self.monitored {
+            exec.set_words(arguments);
+        } else if let Some(command) = accepted.filter(|command| !self.transactions.queues(command))
+        {
+            self.monitored = Monitored::of(command, arguments).map(Box::new);
+        }
     }
 
     fn try_plan(

@@ -23,6 +23,7 @@ use crate::redis::transaction::{Builder, only_reads};
 use crate::redis::{Arguments, Evaluated, Refusal, Value, blocking, error, script};
 use crate::wire::call::{Call, Replies};
 use crate::wire::check;
+use crate::wire::diagnostics::monitor::Monitored;
 
 /// The scripts that a connection remembers having sent.
 const SCRIPTS_REMEMBERED: usize = 64;
@@ -213,6 +214,9 @@ impl Planner {
     pub(super) fn exec(&mut self, session: &mut Session) -> Result<Call, Refusal> {
         let block = self.transactions.block.take().ok_or_else(|| error("EXEC without MULTI"))?;
         let watched = std::mem::take(&mut self.transactions.watched);
+        if self.is_monitored {
+            self.monitored = Some(Box::new(Monitored::exec(block.statements())));
+        }
         let text = "EXECABORT Transaction discarded because of previous errors.";
         let builder = block.builder.ok_or_else(|| Refusal::Text(text.to_owned()))?;
         if watched.has_failed {
@@ -319,15 +323,30 @@ impl Planner {
         call
     }
 
-    fn run(&mut self, transaction: Transaction, session: &mut Session) -> Call {
+    fn run(&mut self, mut transaction: Transaction, session: &mut Session) -> Call {
         if only_reads(&transaction) {
             return self.read(transaction, None, session);
         }
+        transaction.is_traced = self.is_monitored && transaction.has_script;
         let resumes = self.transactions.remember_scripts(&transaction);
         self.transactions.is_paused = resumes;
         let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));
         check::record_writes(session, &op);
         self.one(request(op, session), Body::Evaluated { resumes })
+    }
+}
+
+impl Block {
+    /// The commands that EXEC is to run, with each INFO in place of its stand-in.
+    #[cold]
+    fn statements(&self) -> Vec<Statement> {
+        let Some(builder) = &self.builder else { return Vec::new() };
+        let mut statements = builder.statements().to_vec();
+        for (index, sections) in &self.infos {
+            let sections = sections.iter().map(|section| &section[..]);
+            statements[*index] = Statement::new(std::iter::once(&b"INFO"[..]).chain(sections));
+        }
+        statements
     }
 }
 

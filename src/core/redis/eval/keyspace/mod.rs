@@ -33,6 +33,7 @@ use crate::limits::{
 use crate::ordering::SmallMap;
 use crate::redis::notifications::KeyEvent;
 use crate::redis::receivers::Audience;
+use crate::redis::trace::Trace;
 use crate::redis::{Arguments, Refusal, aborted, pubsub};
 use journal::{Edit, Journal, state_of};
 use stored::Data;
@@ -66,6 +67,8 @@ pub(crate) struct Keyspace<'k> {
     published_bytes: usize,
     /// `None` until a script needs the number of subscribers of a channel.
     pub(super) audience: Option<Box<Audience>>,
+    /// `None` unless the calls of scripts are wanted.
+    pub(super) trace: Option<Box<Trace>>,
     /// The index of the current command of the transaction.
     pub(super) statement: usize,
     /// `None` unless keyspace events are wanted.
@@ -154,6 +157,7 @@ impl<'k> Keyspace<'k> {
             published: Vec::new(),
             published_bytes: 0,
             audience: None,
+            trace: None,
             statement: 0,
             journal: None,
             meter,
@@ -275,9 +279,19 @@ impl<'k> Keyspace<'k> {
         self.keys.iter().filter(|(_, state)| state.was_read).map(|(key, _)| key)
     }
 
-    /// The messages to publish after the commit, with their channels.
+    /// The messages to publish after the commit, with their channels. A trace comes last.
     pub(crate) fn take_published(&mut self) -> Vec<(Bytes, Bytes)> {
+        if let Some(trace) = self.trace.take() {
+            self.published.push(trace.to_message());
+        }
         std::mem::take(&mut self.published)
+    }
+
+    /// Notes a command that a script is about to run.
+    pub(in crate::redis) fn trace_call(&mut self, call: Arguments<'_>) {
+        if let Some(trace) = &mut self.trace {
+            trace.add(self.statement, call);
+        }
     }
 
     /// The keys that have changed.

@@ -76,6 +76,7 @@ impl Host {
         if !self.may_write && command.group.is_write() {
             return refuse("Write commands are not allowed from read-only scripts.");
         }
+        keyspace.trace_call(arguments);
         eval::run_command(keyspace, command, arguments)
     }
 }

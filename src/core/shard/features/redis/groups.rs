@@ -145,6 +145,7 @@ impl GroupOp {
         for Member { scripts, .. } in others {
             all.scripts.statements.extend_from_slice(&scripts.statements);
             all.scripts.keys.extend_from_slice(&scripts.keys);
+            all.scripts.is_traced |= scripts.is_traced;
         }
         all.scripts.keys.sort_unstable();
         all.scripts.keys.dedup();
@@ -188,6 +189,7 @@ fn answer(cx: &mut Context<'_>, redis: &mut Redis, members: Vec<Member>, reply: 
     }
     // A run has a result for each script, even an unknown one. A lost result is a fault.
     let mut values = Evaluated::in_reply(&reply).into_iter().flat_map(Evaluated::answers).cloned();
+    let mut traces = Evaluated::in_reply(&reply).into_iter().flat_map(|result| &result.trace);
     for member in members {
         if let Reply::Evaluated { result, written } = &reply {
             sometimes!("scripts of several clients shared a commit");
@@ -196,7 +198,8 @@ fn answer(cx: &mut Context<'_>, redis: &mut Redis, members: Vec<Member>, reply: 
             } else {
                 values.next().expect("each script has a result")
             };
-            let own = Evaluated { is_confined: result.is_confined, ..Evaluated::of(value) };
+            let trace = traces.by_ref().take(member.scripts.statements.len()).cloned().collect();
+            let own = Evaluated { is_confined: result.is_confined, trace, ..Evaluated::of(value) };
             let own = Reply::Evaluated { result: Box::new(own), written: written.clone() };
             cx.answer(member.origin, Seq(0), own);
         } else if matches!(&reply, Reply::Fault(fault) if fault.outcome() == Outcome::Refused) {

@@ -21,7 +21,7 @@ use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::eval::{Effect, Environment, Keyspace, Stop, Stored};
 use crate::redis::transaction::{add_missing_keys, check_feature_level};
-use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script};
+use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::EarlierBatchOp;
 use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
@@ -55,6 +55,7 @@ pub(crate) struct TransactionOp {
     script: Option<Transaction>,
     /// See [`Evaluated::is_confined`].
     is_confined: bool,
+    is_traced: bool,
     stage: Stage,
 }
 
@@ -166,6 +167,9 @@ impl TransactionOp {
             transaction.value_bytes_max = transaction.value_bytes_max.min(max.into());
         }
         let path = plan_transaction(&transaction, &request, layout, cx.now.unix_ms)?;
+        transaction.is_traced = transaction.is_traced
+            && layout.supports(Capability::ScriptTraces)
+            && !matches!(path, TransactionPath::Blocking(_) | TransactionPath::Convergent);
         if let TransactionPath::Blocking(wait) = path {
             return BlockingOp::begin(cx, origin, request, transaction, wait);
         }
@@ -191,6 +195,7 @@ impl TransactionOp {
         }
         let mut operation = Self::new(cx, origin, request, Stage::Committing(None));
         operation.notices = notices;
+        operation.is_traced = transaction.is_traced;
         operation.is_confined = transaction.has_script && redis.is_confined(&transaction);
         let id = operation.id;
         let operation = operation.follow(cx, redis, path, transaction)?;
@@ -275,6 +280,7 @@ impl TransactionOp {
             notices: Vec::new(),
             script: None,
             is_confined: false,
+            is_traced: false,
             stage,
         })
     }
@@ -502,6 +508,9 @@ impl TransactionOp {
         mut result: Evaluated,
     ) -> Next<Self> {
         result.is_confined = self.is_confined;
+        if self.is_traced {
+            trace::extract(&mut result);
+        }
         let published = std::mem::take(&mut result.published).into_iter();
         let published = published.map(|(channel, message)| Notice::Publish { channel, message });
         let notices: Vec<Notice> = published.chain(self.notices.drain(..)).collect();

@@ -151,8 +151,9 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
 
 /// A flag, and then either an ordinary transaction or any task in postcard.
 fn put_task(task: &Task, out: &mut Encoder) {
-    let Task::Run(Command::Transaction(it @ Transaction { scope: None, receivers: None, .. })) =
-        task
+    let Task::Run(Command::Transaction(
+        it @ Transaction { scope: None, receivers: None, is_traced: false, .. },
+    )) = task
     else {
         return out.put(&false).postcard(task);
     };
@@ -179,6 +180,7 @@ fn take_task(input: &mut Decoder<'_>) -> Option<Task> {
         scope: None,
         wait: None,
         needs_listing: false,
+        is_traced: false,
         receivers: None,
         listing: None,
     })))

@@ -32,6 +32,7 @@ fn transaction(watched: Dot) -> Job {
         scope: None,
         wait: None,
         needs_listing: false,
+        is_traced: false,
         receivers: None,
         listing: None,
     };

@@ -28,6 +28,7 @@ use crate::redis::pubsub::{Change, Delivery, Topic};
 use crate::redis::rdb::dump;
 use crate::time::Mono;
 use crate::wire::call::{Call, Replies};
+use crate::wire::diagnostics::monitor::Monitored;
 use crate::wire::{Facts, check, sniff};
 
 /// Longest line that announces a length: a sign, 20 digits, and some zeros in front.
@@ -233,8 +234,8 @@ impl Decoder {
     }
 
     /// What monitors are to see of the last command.
-    pub(in crate::wire) fn take_monitored(&mut self) -> Option<String> {
-        self.planner.monitored.take()
+    pub(in crate::wire) fn take_monitored(&mut self) -> Option<Monitored> {
+        self.planner.monitored.take().map(|monitored| *monitored)
     }
 
     /// The name that the client has given itself; empty if none.
