@@ -42,7 +42,8 @@ An export holds one bucket, and no TTLs or siblings; `peerage backup` keeps ever
 
 With --rdb the file holds databases 0 to 15 with their TTLs, and the functions. It is read like a
 backup, at quorum by default. --bucket takes one bucket; one that is no database becomes database 0.
-A key with siblings gets the value that a read shows, and is named in a warning.")]
+A key with siblings gets the value that a read shows, and is named in a warning. So is a library
+of functions that had to be converted for Redis. If one had to be left out, the exit code is 1.")]
 #[command(mut_arg("level", |it| {
     it.help("Read consistency level [default: the bucket's level, or each with sites]")
 }))]
@@ -175,8 +176,19 @@ impl Export {
         } else {
             export.write_file(client, path)?
         };
-        let Some(format) = self.client.output else { return Ok(()) };
-        print_counts(format, &["exported", "with_siblings"], &[counts.keys, counts.with_siblings])
+        if let Some(format) = self.client.output {
+            print_counts(
+                format,
+                &["exported", "with_siblings"],
+                &[counts.keys, counts.with_siblings],
+            )?;
+        }
+        match counts.libraries_left_out {
+            0 => Ok(()),
+            count => Err(Failure::Failed(format!(
+                "the file lacks {count} of the libraries of functions; Redis can load the rest"
+            ))),
+        }
     }
 }
 

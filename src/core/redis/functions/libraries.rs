@@ -4,6 +4,7 @@
 //! postcard's encoding, sorted by name. It includes what each library registers, so reading it runs
 //! no Lua. Without libraries the key is absent.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use crate::limits::FUNCTION_BYTES_MAX;
 use crate::ordering::OrderBy;
 use crate::redis::eval::Keyspace;
 use crate::redis::script::function::{self, Function};
+use crate::redis::script::portable;
 use crate::redis::{Refusal, aborted, error, sha1_hex};
 
 const FORMAT: u8 = 1;
@@ -85,8 +87,11 @@ impl Libraries {
         by_name
     }
 
-    pub(crate) fn sources(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().map(Library::source)
+    /// The name of each library, and its source as [`portable::for_redis`] gives it.
+    pub(crate) fn for_redis(&self) -> impl Iterator<Item = (&str, Option<Cow<'_, [u8]>>)> {
+        self.0.iter().map(|Library { name, source, functions }| {
+            (name.as_str(), portable::for_redis(name, source, functions))
+        })
     }
 
     pub(super) fn contains(&self, source: &[u8]) -> bool {

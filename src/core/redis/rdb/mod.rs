@@ -24,7 +24,7 @@ pub use stream::lost_of_stream;
 pub use template::Templates;
 pub use text::Text;
 pub use value::{Value, lost_field_ttls};
-pub use writer::{FileWriter, ValueWriter};
+pub use writer::{FileWriter, LibraryChanges, ValueWriter};
 
 /// Begins what modules have attached to the next key.
 pub const KEY_METADATA: u8 = 243;

@@ -85,6 +85,14 @@ pub(in crate::redis) fn registered_by(
     if source.len() > FUNCTION_BYTES_MAX {
         return Err(too_large().into());
     }
+    run_top_level(keyspace, source)
+}
+
+/// The same for a source of any size.
+pub(super) fn run_top_level(
+    keyspace: &mut Keyspace<'_>,
+    source: &[u8],
+) -> Result<Vec<Function>, Refusal> {
     let meter = keyspace.meter();
     meter.spend(START_STEPS)?;
     let mut host = Host::new(keyspace, PlacedBucket::default(), false);

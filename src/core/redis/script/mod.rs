@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `sandbox`, `prelude.lua`, `shebang` | one run, and what the script can see |
 //! | `function` | the same for a library of functions |
+//! | `portable` | a library in a form that Redis loads |
 //! | `compiler` | compiling, and the cache of compiled scripts |
 //! | `confinement/` | whether its source shows that it uses only declared keys |
 //! | `guard`, `cost/` | its limits; the price of each instruction and library call |
@@ -69,6 +70,7 @@ pub(crate) mod function;
 mod guard;
 mod library;
 mod numbers;
+pub(super) mod portable;
 mod sandbox;
 mod shebang;
 #[cfg(test)]

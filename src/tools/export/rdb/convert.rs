@@ -30,6 +30,8 @@ pub(crate) struct Counts {
     pub(crate) keys: u64,
     /// Those of them that have lost siblings.
     pub(crate) with_siblings: u64,
+    /// The libraries of functions that Redis could not load in any form.
+    pub(crate) libraries_left_out: usize,
 }
 
 impl<'a, W: Write> Converter<'a, W> {
@@ -49,8 +51,7 @@ impl<'a, W: Write> Converter<'a, W> {
             let (database, part) = (database(bucket).unwrap_or(0), part.unwrap_or(Part::ONLY));
             for record in &records {
                 if bucket == FUNCTIONS_BUCKET {
-                    let put = self.out.put_libraries(&record.key, &record.shown.value);
-                    put.map_err(Failure::output)?;
+                    self.put_libraries(record)?;
                     continue;
                 }
                 if part.is_first() {
@@ -61,6 +62,29 @@ impl<'a, W: Write> Converter<'a, W> {
         }
         self.out.finish().map_err(Failure::output)?;
         Ok(self.counts)
+    }
+
+    fn put_libraries(&mut self, record: &Stored) -> Result<(), Failure> {
+        let changes = self.out.put_libraries(&record.key, &record.shown.value);
+        let changes = changes.map_err(Failure::output)?;
+        for name in &changes.converted {
+            (self.export.warn)(&format!(
+                "converted the library {name} for Redis, where its top level will run at each \
+                 call; test its functions there"
+            ));
+        }
+        for name in &changes.left_out {
+            if self.export.is_in_node {
+                // Only a failed transfer tells redis-cli that something is missing.
+                return Err(Failure::Failed(format!(
+                    "Redis could not load the library {name}; `peerage export --rdb` writes a file \
+                     without it"
+                )));
+            }
+            (self.export.warn)(&format!("left out the library {name}, which Redis could not load"));
+        }
+        self.counts.libraries_left_out += changes.left_out.len();
+        Ok(())
     }
 
     fn put(&mut self, database: u64, part: Part, record: &Stored) -> Result<(), Failure> {

@@ -1,5 +1,6 @@
 //! Writes the records around the values of a file. Redis refuses a file that lacks the last one.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 use super::{VERSION, encoding, put_number, put_string};
@@ -20,6 +21,13 @@ pub struct FileWriter<W> {
     database: Option<u64>,
 }
 
+/// The names of the libraries that Redis would not take as they are.
+#[derive(Debug, Default)]
+pub struct LibraryChanges {
+    pub converted: Vec<String>,
+    pub left_out: Vec<String>,
+}
+
 impl<W: Write> FileWriter<W> {
     pub fn new(out: W) -> io::Result<Self> {
         let mut file = Self { out, checksum: 0, database: None };
@@ -28,17 +36,25 @@ impl<W: Write> FileWriter<W> {
     }
 
     /// Writes the libraries in a record of the bucket of functions, if it is the one that has them.
-    pub fn put_libraries(&mut self, key: &[u8], stored: &[u8]) -> io::Result<()> {
+    pub fn put_libraries(&mut self, key: &[u8], stored: &[u8]) -> io::Result<LibraryChanges> {
+        let mut changes = LibraryChanges::default();
         if KEY != key {
-            return Ok(());
+            return Ok(changes);
         }
         let libraries = Libraries::decode(stored).map_err(|why| corrupt(&why.to_string()))?;
         let mut records = Vec::new();
-        for source in libraries.sources() {
+        for (name, source) in libraries.for_redis() {
+            let Some(source) = source else {
+                changes.left_out.push(name.to_owned());
+                continue;
+            };
+            if matches!(source, Cow::Owned(_)) {
+                changes.converted.push(name.to_owned());
+            }
             records.push(FUNCTION);
-            put_string(&mut records, source);
+            put_string(&mut records, &source);
         }
-        self.write_all(&records)
+        self.write_all(&records).map(|()| changes)
     }
 
     pub fn put_key(

@@ -9,7 +9,7 @@ mod value;
 
 use bytes::Bytes;
 
-pub use file::FileWriter;
+pub use file::{FileWriter, LibraryChanges};
 pub use value::ValueWriter;
 
 use crate::api::collection::Kind;

@@ -6,7 +6,7 @@
 //!
 //! Invariant: in doubt the answer is no, which only costs a pipeline its concurrency.
 
-mod tokens;
+pub(super) mod tokens;
 
 use std::collections::BTreeMap;
 

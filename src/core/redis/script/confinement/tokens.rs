@@ -3,7 +3,7 @@
 const DEPTH_MAX: usize = 32;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Token<'a> {
+pub(in crate::redis::script) enum Token<'a> {
     /// A name or a keyword.
     Word(&'a [u8]),
     /// A quoted string, with its escapes unresolved.
@@ -18,7 +18,7 @@ pub(super) enum Token<'a> {
 }
 
 /// `None` if the source is nested too deeply, or a bracket or string does not end.
-pub(super) fn split(mut rest: &[u8]) -> Option<Vec<Token<'_>>> {
+pub(in crate::redis::script) fn split(mut rest: &[u8]) -> Option<Vec<Token<'_>>> {
     let (mut tokens, mut outer) = (Vec::new(), Vec::new());
     while let Some(&first) = rest.first() {
         let (token, length) = match rest {
