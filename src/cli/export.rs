@@ -8,6 +8,7 @@ use clap::Args;
 use super::client::{ClientFlags, ReadFlags};
 use super::data::filter::Filter;
 use super::failure::Failure;
+use super::file_name::{Content, warn_if_misleading};
 use super::host;
 use super::output::text::counted;
 use super::output::{Cell, Format, Printer, print_counts};
@@ -103,10 +104,10 @@ impl Export {
             export::replace(&host, path, |mut file| self.write(&mut file, &progress))?
         };
         eprintln!("export: {}", progress.finish());
-        if self.table().is_none() && (self.has_extension("csv") || self.csv_format().is_some()) {
+        if self.table().is_none() && self.csv_format().is_some() {
             eprintln!("export: the file holds JSON Lines; for CSV, name it *.csv and add -o csv");
-        } else if self.has_extension("rdb") {
-            eprintln!("export: the file holds JSON Lines; for an RDB file, add --rdb");
+        } else if self.table().is_none() {
+            warn_if_misleading("export", Path::new(&self.file), Content::JsonLines);
         }
         if let Some(format) = self.client.output.filter(|_| self.file != "-") {
             print_counts(format, &["exported", "left_out"], &[count, left_out])?;
@@ -176,6 +177,7 @@ impl Export {
         } else {
             export.write_file(client, path)?
         };
+        warn_if_misleading("export", path, Content::Rdb);
         if let Some(format) = self.client.output {
             print_counts(
                 format,

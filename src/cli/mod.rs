@@ -40,6 +40,7 @@ mod data;
 mod dev;
 mod export;
 mod failure;
+mod file_name;
 pub(crate) mod host;
 mod import;
 mod man;

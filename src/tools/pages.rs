@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_client::{Answer, Call};
+use peerage_core::hash::DEFAULT_BUCKET;
 use serde::Deserialize;
 
 use super::failure::Failure;
@@ -79,6 +80,17 @@ pub(crate) fn occupied(answer: &Answer) -> Option<BTreeSet<u64>> {
 /// The buckets of the Redis databases, which exist without being listed.
 pub(crate) fn databases() -> impl Iterator<Item = String> {
     (1..DATABASES).map(|number| format!("db{number}"))
+}
+
+/// A warning, if the name of a new bucket looks like that of a Redis database and is not.
+pub(crate) fn mistaken_database(name: &str) -> Option<String> {
+    let folded = name.to_ascii_lowercase();
+    let digits = folded.strip_prefix("db").unwrap_or(&folded).trim_start_matches(['-', '_']);
+    let number: usize = digits.parse().ok()?;
+    let meant = std::iter::once(String::from(DEFAULT_BUCKET)).chain(databases()).nth(number)?;
+    (meant != name).then(|| {
+        format!("the bucket {name} is not Redis database {number}, which is the bucket {meant}")
+    })
 }
 
 impl Stored {

@@ -15,6 +15,7 @@ use crate::cli::client::{ClientFlags, Level};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::cli::settings::units;
+use crate::tools::pages::mistaken_database;
 
 /// Arguments of `bucket`.
 #[derive(Args, Debug)]
@@ -156,7 +157,12 @@ enum View {
 impl BucketCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         match &self.what {
-            What::Create(change) => change.run("BUCKET_CREATE"),
+            What::Create(change) => {
+                if let Some(warning) = mistaken_database(&change.name) {
+                    eprintln!("warning: {warning}");
+                }
+                change.run("BUCKET_CREATE")
+            }
             What::Set { change, dry_run, yes } => {
                 change.set(Consent::of(*dry_run, *yes || !io::stdin().is_terminal()))
             }

@@ -8,6 +8,7 @@ use clap::Args;
 use super::verify::show;
 use crate::cli::client::{ClientFlags, ReadFlags};
 use crate::cli::failure::Failure;
+use crate::cli::file_name::{Content, warn_if_misleading};
 use crate::cli::output::text::counted;
 use crate::cli::settings::home;
 use crate::tools::backup::create::Backup;
@@ -45,6 +46,7 @@ impl Create {
         } else {
             backup.write_file(&mut client, &self.path)?
         };
+        warn_if_misleading("backup", &self.path, Content::Backup);
         self.client.output.map_or(Ok(()), |format| show(&written.contents, format))?;
         if written.damaged == 0 {
             return Ok(());

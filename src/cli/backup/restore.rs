@@ -14,6 +14,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::print_counts;
 use crate::cli::settings::home;
 use crate::tools::backup::status::TIMEOUT_MS;
+use crate::tools::pages::mistaken_database;
 use crate::tools::restore::time::Moment;
 use crate::tools::restore::{self, Counts, Selection};
 
@@ -79,6 +80,9 @@ impl Restore {
         };
         let client = &mut self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
         let prepared = restore.prepare(client)?;
+        if let Some(warning) = self.selection.into.as_deref().and_then(mistaken_database) {
+            eprintln!("restore: warning: {warning}");
+        }
         if self.dry_run {
             eprintln!("restore: this was a dry run; nothing was written");
             return self.show(prepared.expected_counts());
