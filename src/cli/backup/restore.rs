@@ -28,8 +28,9 @@ pub(super) struct Restore {
     /// Backup file, or the directory of a continuous backup
     #[arg(value_parser = home::parser())]
     path: PathBuf,
-    /// Time to go back to: '10 minutes ago', '14:05', 'yesterday 2:30pm', '2027-01-31 14:05 UTC' or
-    /// Unix time; in this host's zone unless it names one [default: the newest restore point]
+    /// Time to go back to: '10 minutes ago', '14:05', 'yesterday 2:30pm', '2027-01-31 14:05 UTC',
+    /// Unix time, or as `date` and logs print it; in this host's zone unless it names one [default:
+    /// the newest restore point]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
     #[command(flatten)]

@@ -1,20 +1,20 @@
-//! Reads the time of `--at` as people type it.
+//! Reads the time of `--at` as people type it, and as `date` and logs print it.
 //!
 //! A time that could mean two instants is refused: a date such as 01/02/2027, or a time of day that
-//! a change of the clocks repeats or skips.
+//! a change of the clocks repeats or skips. The libraries for free-form dates guess in such cases,
+//! so `words` sorts the words of a time, jiff parses each part, and `zones` finds the instant.
+
+mod words;
+mod zones;
 
 use jiff::Timestamp;
-use jiff::civil::{Date, Time};
-use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::TimeZone;
 
 use crate::tools::restore::time::{Moment, show, timestamp};
+use words::Words;
 
 const EXPECTED: &str = "expected a time such as '10 minutes ago', '14:05', 'yesterday 2:30pm', \
                         '2027-01-31 14:05:30 Europe/Berlin', '2027-01-31T13:05:30Z' or Unix time";
-const DATE_FORMATS: [&str; 7] =
-    ["%Y-%m-%d", "%Y/%m/%d", "%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y", "%a %d %b %Y"];
-const TIME_FORMATS: [&str; 5] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S%p", "%I:%M%p", "%I%p"];
 
 /// The zone of this host, or UTC if it has none. A wrong `TZ` must not shift a restore by hours.
 pub(super) fn local_zone() -> Result<TimeZone, String> {
@@ -40,40 +40,20 @@ impl Moment {
     }
 
     fn parse_civil(text: &str, now: Timestamp, local: &TimeZone) -> Result<Self, String> {
-        let text =
-            text.strip_suffix(')').and_then(|it| it.split_once(" (")).map_or(text, |it| it.0);
-        let (text, zone) = split_zone(text, now, local).unwrap_or_else(|| (text, local.clone()));
-        let text = text.to_ascii_uppercase().replace(", ", " ");
-        let text = text.replace(" AM", "AM").replace(" PM", "PM");
-        let (day, last) = text.trim().rsplit_once([' ', 'T']).unwrap_or(("", text.trim()));
-        let time = TIME_FORMATS.iter().find_map(|format| Time::strptime(format, last).ok());
-        let (day, time) = time.map_or((text.as_str(), Time::midnight()), |time| (day, time));
-        let today = zone.to_datetime(now).date();
-        let date = match day.trim().trim_end_matches(" AT") {
-            "" if last.is_empty() => None,
-            "" | "TODAY" => Some(today),
-            "YESTERDAY" => today.yesterday().ok(),
-            day => DATE_FORMATS.iter().find_map(|format| Date::strptime(format, day).ok()),
-        };
-        let found = zone.to_ambiguous_timestamp(date.ok_or(EXPECTED)?.to_datetime(time));
-        if found.is_ambiguous() {
-            return Err(String::from(
-                "a change of the clocks repeats or skips that time; give an offset such as +01:00",
-            ));
-        }
-        let unix_ms = found.compatible().ok().and_then(|it| it.as_millisecond().try_into().ok());
+        let (instant, zone) = zones::resolve(&Words::of(text).ok_or(EXPECTED)?, now, local)?;
+        let unix_ms = instant.as_millisecond().try_into().ok();
         Ok(Self { unix_ms: unix_ms.ok_or(EXPECTED)?, zone })
     }
 }
 
-/// Seconds or milliseconds. A number of another length, such as 1405 or 20270131, is neither.
+/// From seconds to nanoseconds. A number of another length, such as 1405 or 20270131, is no time.
 fn unix_time(text: &str) -> Option<u64> {
     let text = text.strip_prefix('@').unwrap_or(text);
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     match whole.len() {
         _ if !whole.bytes().chain(fraction.bytes()).all(|it| it.is_ascii_digit()) => None,
         10 => format!("{whole}{fraction:0<3.3}").parse().ok(),
-        13 => whole.parse().ok(),
+        13 | 16 | 19 => whole[..13].parse().ok(),
         _ => None,
     }
 }
@@ -84,28 +64,10 @@ fn relative(text: &str, now_ms: u64) -> Option<u64> {
         return Some(now_ms);
     }
     let span = text.strip_suffix("ago").or_else(|| text.strip_prefix('-')).unwrap_or(&text);
+    let unit = span.strip_prefix("an ").or_else(|| span.strip_prefix("a "));
+    let span = unit.map_or_else(|| span.to_owned(), |unit| format!("1{unit}"));
     let span = humantime::parse_duration(span.trim()).ok().filter(|it| !it.is_zero())?;
     now_ms.checked_sub(span.as_millis().try_into().ok()?)
-}
-
-/// The text before a final zone, and that zone: a name, the local abbreviation, `Z` or an offset.
-fn split_zone<'a>(text: &'a str, now: Timestamp, local: &TimeZone) -> Option<(&'a str, TimeZone)> {
-    let parse = |name: &str| DateTimeParser::new().parse_time_zone(name).ok();
-    let (rest, word) = text.rsplit_once(' ').unwrap_or(("", text));
-    let current = local.to_offset_info(now);
-    if word.eq_ignore_ascii_case("UTC") {
-        Some((rest, TimeZone::UTC))
-    } else if word.eq_ignore_ascii_case(current.abbreviation()) {
-        Some((rest, TimeZone::fixed(current.offset())))
-    } else if let Ok(zone) = TimeZone::get(word) {
-        Some((rest, zone))
-    } else if let Some(rest) = text.strip_suffix(['Z', 'z']) {
-        Some((rest, TimeZone::UTC))
-    } else {
-        let (rest, offset) = text.split_at(text.rfind(['+', '-'])?);
-        // The last hyphen of a date begins no offset.
-        Some((rest, parse(offset).filter(|_| rest.contains(':') || rest.ends_with(' '))?))
-    }
 }
 
 #[cfg(test)]
@@ -130,6 +92,16 @@ mod tests {
             ("yesterday|2027-01-30|30 January 2027|2027-01-29T23:00:00Z", "2027-01-29 23:00:00"),
             ("2026-08-01|1 August 2026|2026-08-01 12am", "2026-07-31 22:00:00"),
             ("2026-10-25 02:30 +02:00|2026-10-25 01:30 CET", "2026-10-25 00:30:00"),
+            ("2026-10-25 02:30 CEST|Sun Oct 25 02:30:00 AM CEST 2026", "2026-10-25 00:30:00"),
+            ("14:00 (UTC)|14:00[UTC]|14:00UTC|15:00 (+01:00)|an hour ago", "2027-01-31 14:00:00"),
+            ("Sun Jan 31 14:00:00 UTC 2027|Sun 31 Jan 2027 03:00:00 PM CET", "2027-01-31 14:00:00"),
+            ("[31/Jan/2027:09:00:00 -0500]|Sun 2027-01-31 15:00:00 CET", "2027-01-31 14:00:00"),
+            ("Jan 31 15:00:00|20270131T140000Z|31.01.2027 15:00", "2027-01-31 14:00:00"),
+            ("2027-01-31 06:00:00 -0800 PST|January 31st, 2027 at 3 p.m.", "2027-01-31 14:00:00"),
+            ("Sun Jan 31 2027 23:00:00 GMT+0900 (Japan Standard Time)", "2027-01-31 14:00:00"),
+            ("Jan 30 23:00 JST|2027-01-30T23:00+09:00[Asia/Tokyo]", "2027-01-30 14:00:00"),
+            ("2027-01-31 15:00:00,250|1801404000250000", "2027-01-31 14:00:00.25"),
+            ("Dec  3 15:00:00|2026-12-03 09:00 (America/New_York)", "2026-12-03 14:00:00"),
         ] {
             let expected = humantime::parse_rfc3339_weak(utc).unwrap();
             let expected = expected.duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
@@ -146,6 +118,9 @@ mod tests {
         for (spellings, why) in [
             ("|0|Z|UTC|1405|20270131|01/02/2027|01/02/27|2027-02-30|25:00|\u{e9}-", "expected"),
             ("14:05 Mars/Base|14:05 UTC+2|999 years ago|1969-01-01", "expected"),
+            ("14:05 (Mars/Base)|14:05 (Tokyo time)|Mon Jan 31 2027|9:00 10:00|Jan", "expected"),
+            ("14:05 +01:00 (UTC)|14:05Z [Asia/Tokyo]|14:05 UTC CET", "disagree"),
+            ("Jan 30 14:05 IST|Jan 30 14:05 CST", "several zones"),
             ("2026-10-25 02:30|2026-03-29 02:30", "a change of the clocks"),
             ("16:01|15:30Z|2028-01-01", "in the future"),
         ] {
