@@ -1,7 +1,8 @@
-//! `backup`: the arguments and the output of its four commands.
+//! `backup`: the arguments and the output of its commands.
 
 mod create;
 mod follow;
+mod list;
 mod restore;
 mod time;
 mod verify;
@@ -23,6 +24,7 @@ are copied as of one instant. A backup restores into a cluster of any size or mo
 Examples:
   peerage backup create monday.backup --addr 127.0.0.1:6379,127.0.0.1:6380
   peerage backup follow backups --interval 10s --keep 7d
+  peerage backup list backups
   peerage backup verify monday.backup
   peerage backup restore monday.backup --yes
   peerage backup restore backups --at 14:05 --bucket db1 --delete-extra
@@ -40,6 +42,8 @@ enum Action {
     Create(create::Create),
     /// Keep a directory current, so that a restore can go back to any recent time
     Follow(follow::Follow),
+    /// Show the restore points of a directory and their sizes; needs no cluster
+    List(list::List),
     /// Check every byte of a backup, and list its buckets; needs no cluster
     Verify(verify::Verify),
     /// Verify a backup, show a plan, then write all of its keys or a part of them
@@ -51,6 +55,7 @@ impl BackupCommand {
         match &self.action {
             Action::Create(command) => command.run(),
             Action::Follow(command) => command.run(),
+            Action::List(command) => command.run(),
             Action::Verify(command) => command.run(),
             Action::Restore(command) => command.run(),
         }

@@ -16,6 +16,7 @@ mod fuzz;
 pub(super) mod job;
 pub(super) mod keys;
 pub(super) mod level;
+pub(crate) mod list;
 mod output;
 mod snapshots;
 pub(crate) mod status;

@@ -1,0 +1,61 @@
+//! `backup list`: shows the restore points of a continuous backup.
+
+use std::io;
+use std::path::PathBuf;
+
+use clap::Args;
+use indicatif::HumanBytes;
+
+use crate::cli::failure::Failure;
+use crate::cli::host;
+use crate::cli::output::{Cell, Format, Printer};
+use crate::cli::settings::home;
+use crate::tools::backup::list::{Listed, list};
+use crate::tools::text::counted;
+
+const COLUMNS: &[&str] = &["time_ms", "kind", "bytes", "restorable", "file"];
+
+/// Arguments of `backup list`.
+#[derive(Args, Debug)]
+#[command(after_long_help = "\
+`restore --at` takes each time as it is shown. A point is restorable if all files that it builds on
+are present; otherwise the exit code is 1. Only `verify` checks the contents of the files.")]
+pub(super) struct List {
+    /// Directory of a continuous backup
+    #[arg(value_parser = home::parser())]
+    directory: PathBuf,
+    /// Output format [default: table on a terminal, jsonl elsewhere]
+    #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
+    output: Option<Format>,
+    /// Ignored: listing a backup needs no cluster
+    #[arg(long, value_name = "HOST:PORT", hide = true)]
+    addr: Vec<String>,
+}
+
+impl List {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let points = list(&host::system(), &self.directory)?;
+        let format = self.output.unwrap_or_else(Format::default_for_stdout);
+        let mut printer = Printer::new(format, COLUMNS, io::stdout().lock());
+        for &Listed { point, bytes, has_chain } in &points {
+            let row = [
+                Cell::Time(point.time_ms),
+                Cell::Text(point.kind().into()),
+                Cell::Number(bytes),
+                Cell::Bool(has_chain),
+                Cell::Text(point.name()),
+            ];
+            printer.row(&row).map_err(Failure::output)?;
+        }
+        printer.end().map(drop).map_err(Failure::output)?;
+        let size = HumanBytes(points.iter().map(|listed| listed.bytes).sum());
+        eprintln!("list: {}, {size}", counted(points.len(), "restore point"));
+        match points.iter().filter(|listed| !listed.has_chain).count() {
+            0 => Ok(()),
+            count => Err(Failure::Failed(format!(
+                "{} cannot be restored, because an earlier file is missing",
+                counted(count, "point")
+            ))),
+        }
+    }
+}
