@@ -234,13 +234,30 @@ groups:
   # These need the --metrics-file of `peerage backup follow`, in node_exporter's textfile collector.
   - name: peerage-backup
     rules:
+      # Restore points pause during a full backup. One that advances may take six hours.
       - alert: PeerageBackupStale
-        expr: time() - peerage_backup_timestamp_seconds > 2 * peerage_backup_interval_seconds + 300
+        expr: >
+          time() - peerage_backup_timestamp_seconds > 2 * peerage_backup_interval_seconds + 300
+          unless (
+            time() - peerage_backup_progress_timestamp_seconds < 300
+            unless peerage_backup_progress_timestamp_seconds offset 6h > 0
+              and peerage_backup_timestamp_seconds == peerage_backup_timestamp_seconds offset 6h
+          )
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} has no recent restore point."
           description: "`journalctl -u peerage-backup` says why."
+
+      - alert: PeerageBackupMetricsMissing
+        expr: >
+          count by (job, instance) (last_over_time(peerage_backup_timestamp_seconds[7d]))
+          unless on (job, instance) peerage_backup_timestamp_seconds
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup on {{ $labels.instance }} no longer reports."
+          description: "Check its host and metrics file. If it was retired, silence this for a week."
 
       - alert: PeerageBackupIncomplete
         expr: peerage_backup_damaged_collections > 0

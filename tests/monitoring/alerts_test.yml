@@ -110,3 +110,32 @@ tests:
         exp_samples:
           - {labels: '{instance="stopped",alertname="PeerageBackupStale"}', value: 1}
           - {labels: '{instance="running",alertname="PeerageBackupIncomplete"}', value: 1}
+  # A full backup is no alarm while it advances, unless it never ends. Vanished metrics are one.
+  - interval: 1m
+    input_series:
+      - series: 'peerage_backup_timestamp_seconds{instance="copying"}'
+        values: "0+0x400"
+      - series: 'peerage_backup_interval_seconds{instance="copying"}'
+        values: "10+0x400"
+      - series: 'peerage_backup_progress_timestamp_seconds{instance="copying"}'
+        values: "0+60x400"
+      - series: 'peerage_backup_timestamp_seconds{instance="stuck"}'
+        values: "0+0x400"
+      - series: 'peerage_backup_interval_seconds{instance="stuck"}'
+        values: "10+0x400"
+      - series: 'peerage_backup_progress_timestamp_seconds{instance="stuck"}'
+        values: "60+0x400"
+      - series: 'peerage_backup_timestamp_seconds{instance="gone"}'
+        values: "0+60x5 stale"
+    promql_expr_test:
+      - expr: count by (instance, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{instance="stuck",alertname="PeerageBackupStale"}', value: 1}
+          - {labels: '{instance="gone",alertname="PeerageBackupMetricsMissing"}', value: 1}
+      - expr: count by (instance, alertname) (ALERTS{alertstate="firing"})
+        eval_time: 390m
+        exp_samples:
+          - {labels: '{instance="copying",alertname="PeerageBackupStale"}', value: 1}
+          - {labels: '{instance="stuck",alertname="PeerageBackupStale"}', value: 1}
+          - {labels: '{instance="gone",alertname="PeerageBackupMetricsMissing"}', value: 1}
