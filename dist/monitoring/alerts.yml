@@ -240,8 +240,10 @@ groups:
           time() - peerage_backup_timestamp_seconds > 2 * peerage_backup_interval_seconds + 300
           unless (
             time() - peerage_backup_progress_timestamp_seconds < 300
-            unless peerage_backup_progress_timestamp_seconds offset 6h > 0
+            unless (
+              peerage_backup_progress_timestamp_seconds offset 6h > 0
               and peerage_backup_timestamp_seconds == peerage_backup_timestamp_seconds offset 6h
+            )
           )
         for: 10m
         labels: {severity: critical}
