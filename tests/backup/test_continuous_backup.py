@@ -78,6 +78,30 @@ class ContinuousBackup(Case):
             )
         return spare
 
+    def test_the_list_has_each_point_with_its_size_and_shows_a_hole(self):
+        write(self.source, 0, "SET k v")
+        times = [self.add_point()["time_ms"] for _ in range(3)]
+
+        def listed(column, **options):
+            lines = cli("backup", "list", self.directory, "-o", "jsonl", **options).splitlines()
+            return [json.loads(line)[column] for line in lines if line.startswith("{")]
+
+        self.assertEqual(listed("time_ms"), times)
+        self.assertEqual(listed("bytes"), [file.stat().st_size for file in self.files()])
+        self.files()[1].unlink()
+        self.assertEqual(listed("restorable", code=1), [True, False])
+        self.assertIn("not a directory", cli("backup", "list", self.files()[0], code=2))
+
+    def test_a_bucket_name_that_resembles_a_database_is_questioned(self):
+        write(self.source, 1, "SET k v")
+        self.add_point()
+        restore = ("backup", "restore", self.directory, "--dry-run", "--bucket", "db1", "--into")
+        for name, meant in [("9", "db9"), ("DB09", "db9"), ("db0", "default")]:
+            self.assertIn(f"which is the bucket {meant}", self.source.cli(*restore, name))
+        for name in ["db9", "2027"]:
+            self.assertNotIn("warning", self.source.cli(*restore, name))
+        self.assertIn("which is the bucket db3", self.source.cli("bucket", "create", "3"))
+
     def test_increments_have_deletes_flushes_expiry_times_buckets_and_functions(self):
         node = self.source
         write(node, 0, "MSET a 1 b 2 c 3", "HSET h f v", "EXPIRE c 9000")

@@ -169,7 +169,8 @@ class OneShard(Connections):
             return found
 
         expected = seen(self.redis)
-        for node in [self.only, self.cluster(2, "--partitions", 8)[0]]:
+        pair = self.form([self.node(name, "--partitions", 8) for name in ["near", "far"]])
+        for node in [self.only, pair[0]]:
             self.assertEqual(seen(node), expected)
 
     def test_the_calls_of_a_long_script_are_cut_off(self):

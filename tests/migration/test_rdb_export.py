@@ -6,6 +6,7 @@ $REDIS_NEW and $VALKEY name further servers that must load the files.
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import threading
@@ -23,6 +24,27 @@ SMALL_PARTS = ("--value-bytes-max", "32KiB", "--partitions", 8)
 AWKWARD = [b"", bytes(range(256)), "007", "-0", "-129", 2**31, 2**63, '"\\', "x" * 20_000]
 SCORES = ["inf", "-inf", "1e-300", "0.30000000000000004", 2**53, 0, 0, -1, "1.5e308"]
 HANDSHAKE = "REPLCONF capa eof rdb-only 1"
+#: Top levels that define `f`, a function for 7. Redis runs only the first two as they are.
+TOP_LEVELS = [
+    "local function f() return tonumber(cjson.encode(7)) end",
+    "redis.log(redis.LOG_DEBUG, ('redis'):upper()) local function f() return 7 end",
+    "local decode = cjson.decode local function f() return decode('7') end",
+    "local n = select('#', ...) for _ in pairs{1} do n = n + 7 end local function f() return n end",
+    "local call = redis.call local function f() return #call('ping').ok + 3 end",
+    "local redis = redis local function f() return #redis.call('ping').ok + 3 end",
+    "redis.seven = 7 local function f() return redis.seven end",
+    "local n = redis.missing or 7 local function f() return n end",
+]
+#: States that Redis checks when it loads a file, or that its own commands would not make.
+EXTREMES = """
+XADD last 1-18446744073709551615 f v | XADD last 18446744073709551615-0 f v
+XGROUP CREATE last ahead $ ENTRIESREAD 9223372036854775807
+XADD emptied 5-5 f v | XGROUP CREATE emptied g 0 | XREADGROUP GROUP g c STREAMS emptied >
+XCLAIM emptied g d 0 5-5 RETRYCOUNT 9223372036854775807 | XDEL emptied 5-5
+XSETID emptied 9-9 ENTRIESADDED 0 | XGROUP SETID emptied g 0
+SADD numbers 1 01 +1 -0 0 9223372036854775808 | ZADD scores -0 0 0 -0 5e-324 tiny
+SET sketch HYLLbroken | SET 1 a | SET 01 b | PEXPIREAT 1 200000000000000
+""".replace("\n", "|").strip("|")
 
 
 def every_type():
@@ -182,6 +204,64 @@ class RoundTrip(Exports):
             for program in programs:
                 with self.redis(file, program) as redis:
                     self.assertTrue(redis.call("XREVRANGE", "odd", "+", "-") == entries, program)
+
+    def test_libraries_that_redis_would_refuse_are_converted_and_work(self):
+        [node] = self.cluster(1, *SMALL_PARTS)
+        headers = [f"l{number}" for number in range(len(TOP_LEVELS))] + ['"stray', "L0"]
+        options = r"Callback=f, flags={'no-writes'}, description='a\'\n1'"
+        with node.connect() as client:
+            for number, (name, code) in enumerate(zip(headers, TOP_LEVELS * 2)):
+                register = f"redis.register_function{{function_name='f{number}', {options}}}"
+                client.call("FUNCTION", "LOAD", f"#!lua name={name}\n{code} {register} -- end")
+            listed = client.call("FUNCTION", "LIST")
+        file, said = self.export(node)
+        self.assertEqual(re.findall(r"converted the library (\w+)", said), [*headers[2:-2], "stray"])
+        exported = file.read_bytes()
+        self.assertEqual(self.fetch(node)[0].read_bytes(), exported)
+        calls = [("FCALL_RO", f"f{number}", 0) for number in range(len(headers))]
+        for program in SERVERS:
+            with self.subTest(program), self.redis(file, program) as redis:
+                self.assertEqual(redis.pipeline(calls), [7] * len(calls))
+                self.assertCountEqual(redis.call("FUNCTION", "LIST"), listed)
+        with node.connect() as client:
+            client.call("FUNCTION", "FLUSH")
+            node.cli("import", file)
+            self.assertEqual(client.pipeline(calls), [7] * len(calls))
+        self.assertEqual(self.export(node)[0].read_bytes(), exported)
+
+    def test_a_library_that_cannot_be_converted_is_left_out_and_named(self):
+        [node] = self.cluster(1, *SMALL_PARTS)
+        # Lua allows 200 local variables, and the conversion needs one more.
+        crowded = "#!lua name=crowded\n" + "local a = type " * 200
+        with node.connect() as client:
+            for source in [LIBRARY, crowded + "redis.register_function('f', function() end)"]:
+                client.call("FUNCTION", "LOAD", source)
+        file, said = self.export(node, code=1)
+        self.assertIn("left out the library crowded", said)
+        self.assertIn("library crowded", self.fetch(node, code=1)[1])
+        with self.redis(file) as redis:
+            self.assertEqual(redis.call("FCALL", "seven", 0), 7)
+
+    def test_values_at_the_limits_of_the_format_are_loaded(self):
+        [node] = self.cluster(1, *SMALL_PARTS)
+        reads = [("XREVRANGE", key, "+", "-") for key in ["last", "wide"]]
+        reads += [["DBSIZE"], ["XPENDING", "emptied", "g"], ["SCARD", "numbers"]]
+        with node.connect() as client:
+            client.pipeline([line.split() for line in EXTREMES.split("|")])
+            client.pipeline([("XADD", "wide", "*", *[number % 2] * 1_000) for number in range(99)])
+            expected = client.pipeline(reads)
+        file, _ = self.export(node)
+        for program in SERVERS:
+            with self.redis(file, program) as redis:
+                self.assertTrue(redis.pipeline(reads) == expected, program)
+
+    def test_a_file_name_that_promises_another_format_gets_a_warning(self):
+        [node] = self.cluster(1, *SMALL_PARTS)
+        commands = {"jsonl": "export", "RDB": "export --rdb", "backup": "backup create"}
+        for right, command in commands.items():
+            for extension in [*commands, "gz"]:
+                said = node.cli(*command.split(), self.folder / f"named.{extension}")
+                self.assertEqual("despite its name" in said, extension != right, said)
 
     def test_an_empty_cluster_with_a_primary_gives_an_empty_file(self):
         [node] = self.cluster(1, "--mode", "primary-secondary")

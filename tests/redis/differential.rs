@@ -82,8 +82,8 @@ fn collections_with_a_page_for_each_element_answer_as_in_redis() {
     compare(|| Node::cluster(3, &["--collection-page-bytes", "1", "--partitions", "4"]));
 }
 
-/// Peerage shows commands as they arrive, and Redis as they run. So the comparison leaves out what
-/// may not run, and the commands within scripts.
+/// The two refuse a wrong command at different stages, so the comparison leaves those out.
+/// `tests/clients/test_tracking.py` compares aborted transactions and the calls of scripts.
 #[test]
 fn a_monitor_sees_the_commands_that_it_does_in_redis() {
     let Some(reference) = RedisServer::start() else { return };
