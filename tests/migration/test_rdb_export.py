@@ -24,7 +24,7 @@ SMALL_PARTS = ("--value-bytes-max", "32KiB", "--partitions", 8)
 AWKWARD = [b"", bytes(range(256)), "007", "-0", "-129", 2**31, 2**63, '"\\', "x" * 20_000]
 SCORES = ["inf", "-inf", "1e-300", "0.30000000000000004", 2**53, 0, 0, -1, "1.5e308"]
 HANDSHAKE = "REPLCONF capa eof rdb-only 1"
-#: Top levels that define `f`, a function for 7. Redis runs only the first two as they are.
+#: Top levels that define `f`, a function for 7. Every server runs only the first two as they are.
 TOP_LEVELS = [
     "local function f() return tonumber(cjson.encode(7)) end",
     "redis.log(redis.LOG_DEBUG, ('redis'):upper()) local function f() return 7 end",
@@ -32,6 +32,7 @@ TOP_LEVELS = [
     "local n = select('#', ...) for _ in pairs{1} do n = n + 7 end local function f() return n end",
     "local call = redis.call local function f() return #call('ping').ok + 3 end",
     "local redis = redis local function f() return #redis.call('ping').ok + 3 end",
+    "local function f() return #'\0 \\\0 \\\\\0.' end",
     "redis.seven = 7 local function f() return redis.seven end",
     "local n = redis.missing or 7 local function f() return n end",
 ]

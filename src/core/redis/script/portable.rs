@@ -58,12 +58,14 @@ pub(in crate::redis) fn for_redis<'a>(
     let (first_line, body) = source.split_at(source.iter().position(|&byte| byte == b'\n')? + 1);
     let is_wrapped = body.starts_with(WRAPPER_START.as_bytes());
     let has_alias = !is_wrapped && tokens::split(body).is_some_and(|all| aliases_redis(&all));
-    if is_regular(first_line, name) && !has_alias && loads(body) {
+    if is_regular(first_line, name) && !has_alias && !body.contains(&0) && loads(body) {
         return Some(Cow::Borrowed(source));
     }
+    let escaped = escape_zero_bytes(body)?;
     let registrations: String = functions.iter().map(registration).collect();
     let body =
-        [WRAPPER_START.as_bytes(), body, WRAPPER_END.as_bytes(), registrations.as_bytes()].concat();
+        [WRAPPER_START.as_bytes(), &escaped, WRAPPER_END.as_bytes(), registrations.as_bytes()]
+            .concat();
     loads(&body).then(|| Cow::Owned([format!("#!lua name={name}\n").as_bytes(), &body].concat()))
 }
 
@@ -74,6 +76,22 @@ fn is_regular(line: &[u8], name: &str) -> bool {
     ["", "'", "\""].into_iter().any(|quote| {
         line.eq_ignore_ascii_case(format!("#!lua name={quote}{name}{quote}").as_bytes())
     })
+}
+
+/// Valkey ends a source at a zero byte. `None` if one may be in a long string, without escapes.
+fn escape_zero_bytes(body: &[u8]) -> Option<Vec<u8>> {
+    let (mut escaped, mut follows_backslash, mut may_be_long) = (Vec::<u8>::new(), false, false);
+    for &byte in body {
+        may_be_long |= escaped.last() == Some(&b'[') && matches!(byte, b'[' | b'=');
+        match byte {
+            0 if may_be_long => return None,
+            0 if follows_backslash => escaped.extend_from_slice(b"000"),
+            0 => escaped.extend_from_slice(b"\\000"),
+            _ => escaped.push(byte),
+        }
+        follows_backslash = byte == b'\\' && !follows_backslash;
+    }
+    Some(escaped)
 }
 
 /// Whether the table `redis` is used as a value. In Redis, that of the top level lacks `call`.
