@@ -30,7 +30,7 @@
 //! Each module uses only those below it, which `tests/tidy/sim_layers.rs` enforces.
 //!
 //! ```text
-//! application, rehearsal/, shrink, strength     the ways to use runs
+//! application, rehearsal/, shrink, strength, testbed     the ways to use runs
 //! report/      timelines, diagrams and summaries of an outcome
 //! run/         the phases of one run, and its outcome
 //! workloads/   the clients of each feature, with their models and oracles
@@ -58,6 +58,7 @@ mod run;
 mod scenario;
 mod shrink;
 pub mod strength;
+pub mod testbed;
 #[cfg(test)]
 mod tests;
 mod text;

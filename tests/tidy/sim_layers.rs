@@ -7,7 +7,7 @@ use crate::source::{File, tree};
 const FOLDER: &str = "src/sim";
 
 /// The top-level modules. Each may use only those before it.
-const LAYERS: [&str; 16] = [
+const LAYERS: [&str; 17] = [
     "text",
     "scenario",
     "trace",
@@ -23,6 +23,7 @@ const LAYERS: [&str; 16] = [
     "shrink",
     "strength",
     "application",
+    "testbed",
     "aliases",
 ];
 

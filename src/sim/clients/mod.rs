@@ -79,6 +79,10 @@ impl Clients {
         }
     }
 
+    pub(crate) fn add(&mut self, family: Box<dyn ClientFamily>) {
+        self.families.push(family);
+    }
+
     /// The families that have clients in this run.
     pub(crate) fn families(&mut self) -> impl Iterator<Item = &mut Box<dyn ClientFamily>> {
         self.families.iter_mut().filter(|family| !family.connections().is_empty())

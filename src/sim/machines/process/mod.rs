@@ -37,8 +37,8 @@ use peerage_core::time::{Mono, Now};
 use peerage_core::turn::{HeldBack, Turn, Worker, WorkerCheck};
 use peerage_core::wire::peer::{self, Frame, Greeting, Link};
 use peerage_core::wire::{
-    Admitted, Connection, Facts, Gauges, GaugesExt, Overdrafts, Permit, Pipeline, RequestSlot,
-    Throttle,
+    Admitted, Connection, ControlAnswer, ControlRequest, Facts, Gauges, GaugesExt, Overdrafts,
+    Permit, Pipeline, RequestSlot, Throttle,
 };
 
 use super::cpu;
@@ -1004,6 +1004,14 @@ impl Running {
         for call in conn.connection.join(&facts, Some(&mut self.frame)).1 {
             conn.pipeline.push(call, 0, view);
             self.next_call += 1;
+        }
+        if let Some(control) = conn.pipeline.oldest_control()
+            && control.take_request() == Some(ControlRequest::Status)
+        {
+            if let Some(report) = self.cluster.take_clock_report() {
+                self.gauges.set_clocks(report);
+            }
+            control.on_answer(ControlAnswer::Status(self.cluster.ring_status()));
         }
         while let Some(call) = conn.pipeline.pop_ready() {
             conn.connection.encode(call, &facts, &mut self.frame);
