@@ -1,7 +1,7 @@
 //! The flags for connections and consistency levels, and the clients that they describe.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use peerage_client as client;
@@ -10,7 +10,7 @@ use peerage_core::api;
 
 use super::credentials::token;
 use super::failure::Failure;
-use super::host::Sockets;
+use super::host::{CredentialFile, Sockets};
 use super::output::Format;
 use super::settings::{home, text_file, units};
 pub(crate) use crate::tools::client::Client;
@@ -99,13 +99,15 @@ impl ClientFlags {
 
     /// The connection below that client.
     pub(crate) fn sockets(&self) -> Result<Sockets, Failure> {
-        let token = token::to_show(self.token_file.as_deref())?;
         let mut client = Sockets::new(&self.addr, self.timeout_ms)?;
+        if let Some(file) = &self.token_file {
+            let apply = |file: &Path, library| with_token(Some(file), library);
+            client.credentials.push(CredentialFile::new(file, apply));
+        }
+        client.library = with_token(self.token_file.as_deref(), client.library)?;
         if let Some(file) = &self.tls_ca_file {
-            let tls = client::Tls::from_ca_file(file).map_err(|error| {
-                Failure::Usage(format!("cannot use {}: {error}", file.display()))
-            })?;
-            client.library = client.library.with_tls(tls);
+            client.credentials.push(CredentialFile::new(file, with_ca_file));
+            client.library = with_ca_file(file, client.library)?;
         }
         if let Some(bucket) = &self.bucket {
             client.library = client.library.with_bucket(bucket);
@@ -118,9 +120,6 @@ impl ClientFlags {
             };
             client.library = client.library.with_session(session.trim());
             client.session_file = Some(file.clone());
-        }
-        if let Some(token) = token {
-            client.library = client.library.with_token(token);
         }
         Ok(client)
     }
@@ -182,6 +181,16 @@ impl WriteFlags {
     pub(crate) fn apply(&self, call: Call) -> Call {
         self.level().apply(call)
     }
+}
+
+fn with_token(file: Option<&Path>, library: client::Client) -> Result<client::Client, Failure> {
+    Ok(token::to_show(file)?.into_iter().fold(library, client::Client::with_token))
+}
+
+fn with_ca_file(file: &Path, library: client::Client) -> Result<client::Client, Failure> {
+    let tls = client::Tls::from_ca_file(file)
+        .map_err(|error| Failure::Usage(format!("cannot use {}: {error}", file.display())))?;
+    Ok(library.with_tls(tls))
 }
 
 #[cfg(test)]

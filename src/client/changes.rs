@@ -155,16 +155,22 @@ impl Changes {
     /// The next batch, from the first node that answers. After an error, or if the future is
     /// dropped, the next call continues without a gap.
     pub async fn next(&mut self) -> Result<ChangeBatch, Error> {
-        Ok(self.next_with_answer().await?.0)
+        let call = self.next_call();
+        let answer = self.client.call(&call).await.inspect_err(|error| {
+            // Other requests do not fail over after a timeout.
+            self.client.first += usize::from(error.code() == Some("timed_out"));
+            self.client.first %= self.client.nodes.len();
+        })?;
+        let batch = self.accept(&answer);
+        batch.map_err(|why| unreadable(Kind::Read, &self.client.nodes[self.client.first], &why))
     }
 }
 
 #[easy_ext::ext(ChangesExt)]
 #[doc(hidden)]
-#[allow(async_fn_in_trait, reason = "no caller is generic")]
 pub impl Changes {
-    /// The same, and the reply as it was sent.
-    async fn next_with_answer(&mut self) -> Result<(ChangeBatch, Answer), Error> {
+    /// The request for the next batch.
+    fn next_call(&self) -> Call {
         let mut call = Call::read("CHANGES").bytes(&[("prefix", &self.prefix)]);
         call = match &self.cursor {
             Some(cursor) => call.text("cursor", cursor),
@@ -176,15 +182,14 @@ pub impl Changes {
         if self.is_caught_up {
             call = call.waiting(self.wait);
         }
-        let answer = self.client.call(&call).await.inspect_err(|error| {
-            // Other requests do not fail over after a timeout.
-            self.client.first += usize::from(error.code() == Some("timed_out"));
-            self.client.first %= self.client.nodes.len();
-        })?;
-        let batch = ChangeBatch::of(&answer)
-            .map_err(|why| unreadable(Kind::Read, &self.client.nodes[self.client.first], &why))?;
+        call
+    }
+
+    /// Moves past the reply to that request.
+    fn accept(&mut self, answer: &Answer) -> Result<ChangeBatch, String> {
+        let batch = ChangeBatch::of(answer)?;
         (self.cursor, self.is_caught_up) = (Some(batch.cursor.clone()), batch.is_caught_up);
-        Ok((batch, answer))
+        Ok(batch)
     }
 }
 

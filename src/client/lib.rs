@@ -386,6 +386,19 @@ pub impl Client {
         self.streams = Some(streams);
     }
 
+    fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Goes on with the node after the one at this address, or else after the present one.
+    fn leave_node(&mut self, node: Option<&str>) {
+        if self.nodes.len() > 1 {
+            let named = self.nodes.iter().rposition(|known| Some(known.as_str()) == node);
+            self.first = (named.unwrap_or(self.first) + 1) % self.nodes.len();
+            self.connection = None;
+        }
+    }
+
     /// Merges the session tokens of concurrent requests or clients into this client's session.
     fn join_sessions(&mut self, seen: impl Iterator<Item = String>) {
         let Some(own) = &self.session else { return };

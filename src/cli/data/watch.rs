@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use peerage_client::{Answer, Change, ChangeBatch, ValueType};
+use peerage_client::{Answer, Change, ChangeBatch, ChangesExt, Kind, ValueType, is_temporary};
 use peerage_server::logging;
 use serde_json::Value;
 
@@ -16,9 +16,12 @@ use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Format, text};
 use crate::cli::settings::{home, text_file};
+use crate::tools::client::failure;
 
 /// The pause after a round in which no node could answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often the node is checked. One that is cut off from its peers reports none of their writes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Values are cut to this many characters in the text format.
 const VALUE_COLUMNS: usize = 100;
 
@@ -78,11 +81,20 @@ impl Watch {
         let mut out = BufWriter::new(io::stdout().lock());
         // A wrong address is an error; a cluster that has answered once is waited for.
         let (mut has_started, mut is_failing) = (false, false);
+        let (mut client, mut next_check) = (client.into_client(), Duration::ZERO);
         loop {
-            let (batch, answer) = match client.next_changes(&mut feed)? {
-                Ok(found) => found,
-                Err(failure) if !has_started => return Err(failure),
-                Err(failure) => {
+            if client.node_count() > 1 && client.host.clock.now() >= next_check {
+                // A token with a scope may not ask for the status, and the feed shows other errors.
+                drop(client.choose_node(&mut |_| Ok(())));
+                next_check = client.host.clock.now() + CHECK_INTERVAL;
+            }
+            let answer = match client.ask_in_turn(&feed.next_call()) {
+                Ok(answer) => answer,
+                Err(error) => {
+                    let failure = failure(&error, Kind::Read);
+                    if !has_started || !is_temporary(&error) {
+                        return Err(failure);
+                    }
                     if !std::mem::replace(&mut is_failing, true) {
                         logging::warning(&format!("{failure} Retrying."));
                     }
@@ -91,6 +103,7 @@ impl Watch {
                 }
             };
             (has_started, is_failing) = (true, false);
+            let batch = feed.accept(&answer).map_err(Failure::unreadable)?;
             self.print(&mut out, &batch, &answer).map_err(Failure::output)?;
             if let Some(file) = &self.cursor_file {
                 save(file, &batch.cursor).map_err(|error| {

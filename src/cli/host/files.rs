@@ -109,8 +109,8 @@ impl Handle for SystemFile {
         Ok(self.0.metadata()?.len())
     }
 
-    fn truncate(&self) -> io::Result<()> {
-        self.0.set_len(0)
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        self.0.set_len(bytes)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -1,8 +1,10 @@
 //! The real machine behind the interfaces of the tools.
 //!
 //! The clock and randomness are here. `files` has the file system, `sockets` the connection to the
-//! nodes, `network` and `tls` those to other servers, and `terminal` the reports.
+//! nodes, `network` and `tls` those to other servers, and `terminal` the reports. `credentials`
+//! reads a token or CAs again when their file changes.
 
+mod credentials;
 mod files;
 mod network;
 mod sockets;
@@ -18,6 +20,7 @@ use rand::rngs::SysRng;
 use tokio::time::Instant;
 
 use crate::tools::host::{Clock, Host, Random};
+pub(crate) use credentials::CredentialFile;
 pub(crate) use sockets::Sockets;
 
 /// The host of this process.

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use peerage_client as client;
-use peerage_client::{Answer, Call, ChangesExt, ClientExt, Error, Kind};
+use peerage_client::{Answer, Call, ClientExt, Error};
 use tokio::runtime::Runtime;
 
+use super::CredentialFile;
 use crate::cli::failure::Failure;
 use crate::cli::process;
-use crate::tools::client::{Client, Nodes, failure};
+use crate::tools::client::{Client, Nodes};
 
 #[derive(Debug)]
 pub(crate) struct Sockets {
@@ -19,6 +20,7 @@ pub(crate) struct Sockets {
     has_timeout: bool,
     /// File that persists the session token.
     pub(crate) session_file: Option<PathBuf>,
+    pub(crate) credentials: Vec<CredentialFile>,
 }
 
 impl Sockets {
@@ -28,7 +30,13 @@ impl Sockets {
     }
 
     pub(crate) fn wrap(library: client::Client) -> Result<Self, Failure> {
-        Ok(Self { runtime: process::runtime()?, library, has_timeout: false, session_file: None })
+        Ok(Self {
+            runtime: process::runtime()?,
+            library,
+            has_timeout: false,
+            session_file: None,
+            credentials: Vec::new(),
+        })
     }
 
     pub(crate) fn into_client(self) -> Client {
@@ -40,20 +48,15 @@ impl Sockets {
         self.library.changes()
     }
 
-    /// The next batch of a feed, and its reply. The errors are those of [`Client::try_read`].
-    pub(crate) fn next_changes(
-        &self,
-        feed: &mut client::Changes,
-    ) -> Result<Result<(client::ChangeBatch, Answer), Failure>, Failure> {
-        match self.runtime.block_on(feed.next_with_answer()) {
-            Err(error) if !client::is_temporary(&error) => Err(failure(&error, Kind::Read)),
-            result => Ok(result.map_err(|error| failure(&error, Kind::Read))),
+    /// Whether an outcome may be due to a credential that has been replaced since.
+    fn renews_after(&mut self, outcome: &Result<Answer, Error>) -> bool {
+        let mut is_renewed = false;
+        if may_lack_credentials(outcome) {
+            for file in &mut self.credentials {
+                is_renewed |= file.renew(&mut self.library);
+            }
         }
-    }
-
-    /// Waits before a retry.
-    pub(crate) fn pause(&self, time: Duration) {
-        process::pause(&self.runtime, time);
+        is_renewed
     }
 
     fn or_timeout(mut self, timeout_ms: Option<u32>) -> Self {
@@ -67,16 +70,37 @@ impl Sockets {
 
 impl Nodes for Sockets {
     fn call(&mut self, call: &Call) -> Result<Answer, Error> {
-        self.runtime.block_on(self.library.call(call))
+        let outcome = self.runtime.block_on(self.library.call(call));
+        if self.renews_after(&outcome) {
+            return self.runtime.block_on(self.library.call(call));
+        }
+        outcome
     }
 
     fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
-        self.runtime.block_on(self.library.pipeline(calls))
+        let mut outcomes = self.runtime.block_on(self.library.pipeline(calls));
+        if outcomes.last().is_some_and(|last| self.renews_after(last)) {
+            while outcomes.pop_if(|outcome| may_lack_credentials(outcome)).is_some() {}
+            let refused = &calls[outcomes.len()..];
+            outcomes.extend(self.runtime.block_on(self.library.pipeline(refused)));
+        }
+        outcomes
+    }
+
+    fn count(&self) -> usize {
+        self.library.node_count()
+    }
+
+    fn leave(&mut self, node: Option<&str>) {
+        self.library.leave_node(node);
     }
 
     fn fork(&self, place: usize, timeout_ms: Option<u32>) -> Result<Box<dyn Nodes>, Failure> {
         let fork = Self::wrap(self.library.clone().starting_at(place))?;
-        Ok(Box::new(Self { has_timeout: self.has_timeout, ..fork }.or_timeout(timeout_ms)))
+        Ok(Box::new(
+            Self { has_timeout: self.has_timeout, credentials: self.credentials.clone(), ..fork }
+                .or_timeout(timeout_ms),
+        ))
     }
 
     fn session(&self) -> Option<&str> {
@@ -97,4 +121,9 @@ impl Nodes for Sockets {
             ))
         })
     }
+}
+
+/// Such a request was not applied. A failed TLS handshake has no code.
+fn may_lack_credentials(outcome: &Result<Answer, Error>) -> bool {
+    outcome.as_ref().is_err_and(|error| error.is_unauthenticated() || error.code().is_none())
 }

@@ -1,5 +1,7 @@
 //! Shows the notes and the progress of the tools on stderr.
 
+use std::io::{self, Write};
+
 use crate::cli::output::progress::Progress;
 use crate::tools::host::{Reporter, Tracker};
 
@@ -11,7 +13,8 @@ struct Bar(Progress);
 
 impl Reporter for Terminal {
     fn note(&self, line: &str) {
-        eprintln!("{line}");
+        // A log on a full disk must not end the command.
+        drop(writeln!(io::stderr(), "{line}"));
     }
 
     fn track(&self, what: &'static str, length: Option<u64>) -> Box<dyn Tracker> {
@@ -37,7 +40,7 @@ impl Tracker for Bar {
     }
 
     fn note(&self, line: &str) {
-        self.0.suspend(|| eprintln!("{line}"));
+        self.0.suspend(|| Terminal.note(line));
     }
 
     fn finish(&self) -> String {

@@ -42,6 +42,7 @@ const ATTEMPTS_MAX: u32 = 16;
 pub(super) struct Copier<'a, W> {
     pub(super) client: &'a mut Client,
     pub(super) level: ReadLevel,
+    pub(super) cluster: &'a str,
     pub(super) partitions: u16,
     /// Where a range is held back.
     pub(super) folder: PathBuf,
@@ -136,6 +137,7 @@ impl<W: Write> Copier<'_, W> {
                 }
                 Err(Stop::SnapshotLost) if failures + 1 < ATTEMPTS_MAX => {
                     (failures, reported) = (failures + 1, held.reported);
+                    self.change_node()?;
                 }
                 Err(Stop::SnapshotLost) => {
                     return Err(with_advice(format!(
@@ -164,12 +166,24 @@ impl<W: Write> Copier<'_, W> {
             });
             match read {
                 Ok(()) => return self.release(buckets, held),
-                Err(Stop::SnapshotLost) => reported = held.reported,
+                Err(Stop::SnapshotLost) => {
+                    reported = held.reported;
+                    self.change_node()?;
+                }
                 Err(Stop::SnapshotFailed(why)) => return Err(with_advice(why)),
                 Err(Stop::Failed(failure)) => return Err(failure),
             }
         }
         Err(with_advice("the leaders of the partitions keep changing"))
+    }
+
+    /// A snapshot also seems lost to a node that cannot reach its leader.
+    fn change_node(&mut self) -> Result<(), Failure> {
+        if self.client.node_count() > 1 {
+            self.client.change_node();
+            status::of_cluster(self.client, self.cluster)?;
+        }
+        Ok(())
     }
 
     fn read_cut(&mut self, buckets: &[Bucket], cut: &mut Cut, held: &mut Held) -> Result<(), Stop> {

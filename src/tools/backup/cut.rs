@@ -12,7 +12,7 @@ use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
 use crate::tools::text;
 
-/// The time between two attempts to align the snapshots.
+/// The least time between two attempts to align the snapshots.
 const PAUSE: Duration = Duration::from_millis(5);
 /// How often the leaders are asked meanwhile whether they still have the snapshots.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,6 +51,7 @@ impl Cut {
     /// Moves the snapshots to a moment at which no transaction is half applied.
     pub(super) fn align(&mut self, client: &mut Client) -> Result<(), Stop> {
         let (began, mut attempt) = (client.host.clock.now(), 0);
+        let mut changes_node_after = CHECK_INTERVAL;
         while client.host.clock.since(began) < PATIENCE {
             attempt += 1;
             let call = |command| Call::read(command).number("cursor", attempt);
@@ -60,8 +61,13 @@ impl Cut {
                 // A scan must find the entries before the cut, which this waits for.
                 return self.snapshots.check(client);
             }
+            if client.host.clock.since(began) > changes_node_after {
+                // This node may not reach every leader.
+                client.change_node();
+                changes_node_after = client.host.clock.since(began) + CHECK_INTERVAL;
+            }
             self.snapshots.check_every(client, CHECK_INTERVAL)?;
-            client.pause(PAUSE);
+            client.pause((client.host.clock.since(began) / 16).clamp(PAUSE, 10 * PAUSE));
         }
         Err(Stop::SnapshotFailed("transactions across partitions did not finish".into()))
     }

@@ -51,7 +51,7 @@ impl Job<'_> {
         if let Some(written) = self.write(client, file)? {
             return Ok(written);
         }
-        file.rewind().and_then(|()| file.truncate()).map_err(|_is_a_pipe| overtaken())?;
+        file.rewind().and_then(|()| file.truncate(0)).map_err(|_is_a_pipe| overtaken())?;
         self.write(client, file)?.ok_or_else(overtaken)
     }
 
@@ -61,14 +61,15 @@ impl Job<'_> {
         client: &mut Client,
         out: impl Write,
     ) -> Result<Option<Written>, Failure> {
-        let (status, host) = (status::read(client)?, &client.host.clone());
         let level =
             super::level::to_copy(client, self.command, &self.level)?.or(Consistency::Quorum);
+        let (status, host) = (status::read(client)?, &client.host.clone());
         let has_snapshots = self.has_snapshots(host, &status, &level);
         let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
             Ok(has_snapshots
                 && status.partitions > 1
-                && Capability::Cuts.exists_at(status::read(client)?.feature_level)
+                && Capability::Cuts
+                    .exists_at(status::confirm(client, &status.cluster)?.feature_level)
                 && cut::is_needed(client, &level)?)
         };
         let (has_cut, buckets) = (needs_cut(client)?, bucket::listed(client)?);
@@ -80,7 +81,7 @@ impl Job<'_> {
         let total = existing.iter().map(|it| it.1).sum();
         let header = Header {
             version: String::from(env!("CARGO_PKG_VERSION")),
-            cluster: status.cluster,
+            cluster: status.cluster.clone(),
             started_ms: status.clock.now_ms,
         };
         let output = Output::new(BufWriter::new(out), header)?;
@@ -88,6 +89,7 @@ impl Job<'_> {
         let mut copier = Copier {
             client,
             level: level.clone(),
+            cluster: &status.cluster,
             partitions: status.partitions,
             folder: self.folder.clone(),
             output,
@@ -118,7 +120,7 @@ impl Job<'_> {
             }
         }
         // A node whose clock has jumped ahead meanwhile has hidden values with a TTL.
-        status::read(copier.client)?;
+        status::confirm(copier.client, &status.cluster)?;
         if single_partitions(&bucket::listed(copier.client)?) != single {
             let text = "a bucket was converted meanwhile, so its keys have moved; try again";
             return Err(Failure::Failed(String::from(text)));

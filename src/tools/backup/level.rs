@@ -3,7 +3,6 @@
 //! A write at `local` may be on a majority of one site and nowhere else. Only a read at `each` or
 //! `all` is sure to find it, so `each` is the default, and a weaker choice gets a warning.
 
-use peerage_client::Call;
 use peerage_core::api::{Consistency, Subcode};
 use serde::Deserialize;
 
@@ -32,7 +31,7 @@ pub(crate) fn to_copy(
     command: &str,
     flags: &ReadLevel,
 ) -> Result<ReadLevel, Failure> {
-    let status = match client.call(&Call::read("STATUS")) {
+    let status = match client.choose_node(&mut |_| Ok(())) {
         // A user with a scope cannot learn of the sites, and `each` is right with or without them.
         Err(Failure::Failed(why)) if Subcode::OutOfScope.is_in(&why) => {
             return Ok(flags.or(Consistency::Each));

@@ -1,5 +1,6 @@
 //! A blocking client of the cluster, which turns errors into messages with advice.
 
+mod choice;
 mod level;
 pub(crate) mod retry;
 
@@ -33,6 +34,12 @@ pub(crate) trait Nodes: Debug + Send {
 
     /// Sends requests over one connection, and returns an outcome for each.
     fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>>;
+
+    /// The number of addresses.
+    fn count(&self) -> usize;
+
+    /// Goes on with the node after the one at this address, or else after the present one.
+    fn leave(&mut self, node: Option<&str>);
 
     /// Another connection, which starts at the node with index `place` (modulo the node count) and
     /// does not save its session. `timeout_ms` applies unless this connection has a timeout.
@@ -75,6 +82,10 @@ impl Client {
     /// [`Answer::is_not_found`].
     pub(crate) fn call(&mut self, call: &Call) -> Result<Answer, Failure> {
         let answer = self.nodes.call(call);
+        self.conclude(call, answer)
+    }
+
+    fn conclude(&mut self, call: &Call, answer: Result<Answer, Error>) -> Result<Answer, Failure> {
         if let Ok(answer) = &answer {
             self.nodes.keep_session(Vec::new())?;
             if answer.is_degraded() {
@@ -123,7 +134,9 @@ impl Client {
     pub(crate) fn pipeline(&mut self, calls: &[Call]) -> Vec<Result<Answer, Error>> {
         // No tool relies on the order between keys, which would take a commit for each call.
         let calls: Vec<_> = calls.iter().map(|it| it.clone().json("unordered", "true")).collect();
-        self.nodes.pipeline(&calls)
+        let outcomes = self.nodes.pipeline(&calls);
+        self.leave_if_useless(&outcomes);
+        outcomes
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use peerage_client::{Answer, Call, Error};
 
 use super::Client;
+use super::choice::is_of_one_node;
 use crate::tools::failure::Failure;
 
 /// A request has failed for good after this time, if it has had so many attempts.
@@ -32,7 +33,7 @@ pub(crate) fn until_done<T>(
     client: &mut Client,
     mut attempt: impl FnMut(&mut Client) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let (mut failures, began) = (0, client.host.clock.now());
+    let (mut failures, mut refusals, began) = (0, 0, client.host.clock.now());
     loop {
         let error = match attempt(client) {
             Ok(done) => return Ok(done),
@@ -40,9 +41,10 @@ pub(crate) fn until_done<T>(
         };
         failures += 1;
         let waited = client.host.clock.since(began);
-        if failures >= ATTEMPTS_MIN && waited >= RETRY_TIME
-            || error.code().is_some_and(|code| !TRANSIENT_CODES.contains(&code))
-        {
+        let may_pass = error.code().is_none_or(|code| TRANSIENT_CODES.contains(&code));
+        refusals += usize::from(!may_pass);
+        let may_work_elsewhere = is_of_one_node(&error) && refusals < client.node_count();
+        if failures >= ATTEMPTS_MIN && waited >= RETRY_TIME || !(may_pass || may_work_elsewhere) {
             return Err(Failure::Failed(error.to_string()));
         }
         if waited >= SILENT_TIME && std::mem::take(&mut client.explains_wait) {

@@ -53,7 +53,7 @@ impl Export<'_> {
         while let Some(cursor) = next {
             let scan = pages::with_siblings(Call::scan(cursor, limits::PAGE_KEYS_MAX as u64));
             let scan = (self.filter)(level.apply(scan))?;
-            let page = client.call(&scan).and_then(|answer| FullPage::of(&answer));
+            let page = client.read_anywhere(&scan).and_then(|answer| FullPage::of(&answer));
             let page = page.map_err(|failure| interrupted(count, failure))?;
             let before = count;
             for (index, Stored { key, shown, siblings }) in page.records.into_iter().enumerate() {

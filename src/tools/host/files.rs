@@ -77,8 +77,8 @@ pub(crate) trait Handle: Send {
 
     fn size(&self) -> io::Result<u64>;
 
-    /// Sets the size to zero.
-    fn truncate(&self) -> io::Result<()>;
+    /// Cuts the file to this size.
+    fn truncate(&self, bytes: u64) -> io::Result<()>;
 
     fn sync(&self) -> io::Result<()>;
 }

@@ -183,7 +183,7 @@ impl Restore<'_> {
         }
         let work = Work {
             plan,
-            began_ms: status::read(client)?.clock.now_ms,
+            began_ms: status::of_cluster(client, &plan.status.cluster)?.clock.now_ms,
             progress: client.host.progress("restore", Some(plan.sum(|it| it.census.keys))),
             expired: AtomicU64::new(0),
         };
@@ -255,6 +255,7 @@ impl Counts {
 
 impl Work<'_> {
     fn run(&self, mut client: Client, blocks: &Receiver<(&Target, Block)>) -> Result<(), Failure> {
+        status::of_cluster(&mut client, &self.plan.status.cluster)?;
         let mut upload = None;
         for (bucket, Block { records, part, .. }) in blocks {
             let elapsed_ms = u64::try_from(self.progress.elapsed().as_millis()).unwrap_or(0);

@@ -61,14 +61,16 @@ impl Plan {
         selection: Selection,
         level: &WriteLevel,
     ) -> Result<Self, Failure> {
-        let mut value_bytes_max = u64::MAX;
+        let (status, mut value_bytes_max) = (status::read(client)?, u64::MAX);
         for place in 0..nodes {
             let mut node = client.fork(place)?;
-            status::read(&mut node)?;
+            if status::read(&mut node)?.cluster != status.cluster {
+                let text = "the nodes of --addr belong to different clusters; name those of one";
+                return Err(Failure::Failed(String::from(text)));
+            }
             let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
         }
-        let status = status::read(client)?;
         // After a write at `quorum`, a read at `local` may still find the old value.
         let default = if status.sites.len() > 1 { Consistency::Each } else { Consistency::Quorum };
         Ok(Self {

@@ -1,9 +1,10 @@
-//! Files in memory, which can fail and can lose whatever was not synced.
+//! Files in memory, which can fail, fill up and lose whatever was not synced.
 //!
 //! A folder exists while it has files. Locks and permissions are not modelled.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,9 +12,24 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::tools::host::{Access, File, FileKind, Files, Handle};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk(Arc<Mutex<State>>);
+pub(super) struct Disk {
+    state: Arc<Mutex<State>>,
+    observer: Option<Arc<dyn Observer>>,
+}
 
-#[derive(Debug, Default)]
+/// Is asked before each change, and may make it fail.
+pub(super) trait Observer: Debug + Send + Sync {
+    fn before(&self, change: Change) -> io::Result<()>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    /// A restore point is deleted or renamed.
+    OfPoint,
+    Other,
+}
+
+#[derive(Clone, Debug, Default)]
 struct State {
     /// The index in `inodes` of each name.
     names: BTreeMap<PathBuf, usize>,
@@ -21,12 +37,14 @@ struct State {
     inodes: Vec<Inode>,
     /// The number of changes that succeed before all others fail.
     changes_left: Option<u64>,
+    capacity: Option<usize>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Inode {
     bytes: Vec<u8>,
     synced_bytes: Vec<u8>,
+    is_temporary: bool,
 }
 
 struct OpenFile {
@@ -38,6 +56,40 @@ struct OpenFile {
 impl Disk {
     pub(super) fn put(&self, path: &str, bytes: &[u8]) {
         self.open(Path::new(path), Access::Write).unwrap().write_all(bytes).unwrap();
+    }
+
+    pub(super) fn get(&self, path: &str) -> Option<Vec<u8>> {
+        let state = self.state();
+        state.names.get(Path::new(path)).map(|&inode| state.inodes[inode].bytes.clone())
+    }
+
+    pub(super) fn contents_of(&self, folder: &str) -> Vec<(PathBuf, Vec<u8>)> {
+        let state = self.state();
+        let names = state.names.iter().filter(|(name, _)| name.starts_with(folder));
+        names.map(|(name, &inode)| (name.clone(), state.inodes[inode].bytes.clone())).collect()
+    }
+
+    /// The same disk, with an observer of what is done through the result.
+    pub(super) fn observed_by(&self, observer: Arc<dyn Observer>) -> Self {
+        Self { state: self.state.clone(), observer: Some(observer) }
+    }
+
+    /// Another disk with the same contents, and without faults.
+    pub(super) fn image(&self) -> Self {
+        let state = State { changes_left: None, capacity: None, ..self.state().clone() };
+        Self { state: Arc::new(Mutex::new(state)), observer: None }
+    }
+
+    pub(super) fn set_capacity(&self, bytes: Option<usize>) {
+        self.state().capacity = bytes;
+    }
+
+    pub(super) fn used_bytes(&self) -> usize {
+        self.state().used_bytes()
+    }
+
+    pub(super) fn unnamed_bytes(&self) -> usize {
+        self.state().unnamed_bytes()
     }
 
     pub(super) fn fail_after(&self, changes: u64) {
@@ -55,10 +107,21 @@ impl Disk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+        self.state.lock().unwrap()
     }
 
     fn change(&self) -> io::Result<MutexGuard<'_, State>> {
+        self.change_name(Path::new(""))
+    }
+
+    fn change_name(&self, path: &Path) -> io::Result<MutexGuard<'_, State>> {
+        // A process that was killed flushes no buffer.
+        if std::thread::panicking() {
+            return Err(io::ErrorKind::Other.into());
+        } else if let Some(observer) = &self.observer {
+            let is_point = path.extension().is_some_and(|end| end == "full" || end == "increment");
+            observer.before(if is_point { Change::OfPoint } else { Change::Other })?;
+        }
         let mut state = self.state();
         if let Some(left) = &mut state.changes_left {
             *left = left.checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
@@ -69,7 +132,7 @@ impl Disk {
     fn create(&self, name: Option<&Path>) -> io::Result<File> {
         let mut state = self.change()?;
         let inode = state.inodes.len();
-        state.inodes.push(Inode::default());
+        state.inodes.push(Inode { is_temporary: name.is_none(), ..Inode::default() });
         state.names.extend(name.map(|name| (name.to_owned(), inode)));
         Ok(self.file(inode))
     }
@@ -79,12 +142,32 @@ impl Disk {
     }
 }
 
+impl State {
+    fn used_bytes(&self) -> usize {
+        let named = self.names.values().map(|&inode| self.inodes[inode].bytes.len());
+        named.sum::<usize>() + self.unnamed_bytes()
+    }
+
+    fn unnamed_bytes(&self) -> usize {
+        self.inodes.iter().filter(|inode| inode.is_temporary).map(|inode| inode.bytes.len()).sum()
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        let inode = &mut self.disk.state().inodes[self.inode];
+        if inode.is_temporary {
+            *inode = Inode::default();
+        }
+    }
+}
+
 impl Files for Disk {
     fn open(&self, path: &Path, access: Access) -> io::Result<File> {
         let found = self.state().names.get(path).map(|&inode| self.file(inode));
         match found {
             _ if access == Access::Read => found.ok_or(io::ErrorKind::NotFound.into()),
-            Some(file) => file.truncate().map(|()| file),
+            Some(file) => file.truncate(0).map(|()| file),
             None => self.create(Some(path)),
         }
     }
@@ -131,14 +214,14 @@ impl Files for Disk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.change()?;
+        let mut state = self.change_name(from)?;
         let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), inode);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.change()?.names.remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
+        self.change_name(path)?.names.remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
 
     fn copy_permissions(&self, _: &Path, _: &Path) -> io::Result<()> {
@@ -170,15 +253,22 @@ impl Handle for OpenFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        cursor(&mut self.disk.change()?.inodes[self.inode].bytes, offset).write_all(bytes)
+        let mut state = self.disk.change()?;
+        let room = state.capacity.map_or(usize::MAX, |all| all.saturating_sub(state.used_bytes()));
+        let contents = &mut state.inodes[self.inode].bytes;
+        let size_max = contents.len().saturating_add(room);
+        cursor(&mut *contents, offset).write_all(bytes)?;
+        let fits = contents.len() <= size_max;
+        contents.truncate(size_max);
+        if fits { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     fn size(&self) -> io::Result<u64> {
         Ok(self.disk.state().inodes[self.inode].bytes.len() as u64)
     }
 
-    fn truncate(&self) -> io::Result<()> {
-        self.disk.change()?.inodes[self.inode].bytes.clear();
+    fn truncate(&self, bytes: u64) -> io::Result<()> {
+        self.disk.change()?.inodes[self.inode].bytes.truncate(bytes.try_into().unwrap());
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Runs the tools on substitutes for nodes, files and time, which inject faults.
 
+mod continuous;
 mod disk;
 mod machine;
 mod nodes;

@@ -46,6 +46,12 @@ impl Nodes for Cluster {
         calls.iter().map(|call| state.answer_or_lose(call)).collect()
     }
 
+    fn count(&self) -> usize {
+        1
+    }
+
+    fn leave(&mut self, _: Option<&str>) {}
+
     fn fork(&self, _: usize, _: Option<u32>) -> Result<Box<dyn Nodes>, Failure> {
         Ok(Box::new(self.clone()))
     }

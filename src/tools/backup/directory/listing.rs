@@ -1,7 +1,11 @@
 //! The restore points of a directory.
 //!
 //! Their files are named `NUMBER-TIME.full` and `NUMBER-TIME.increment`. The numbers have no gaps,
-//! and the state names the first and the last, so every missing file is noticed.
+//! and the state names the first and the last, so every missing file is noticed. The times go back
+//! only where a clock was set back.
+//!
+//! A copy of a running backup has a state that is newer than its list of files. So the points that
+//! are missing at the end are no error, and nor is a retention that begins after the last point.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +13,11 @@ use std::path::{Path, PathBuf};
 use super::state::{STATE, State};
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
-use crate::tools::text::utc;
+use crate::tools::text::{counted, utc};
+
+/// Begins the name of a file that has the number of the oldest point while the disk has no room for
+/// a new state.
+pub(crate) const MARKER: &str = "oldest-";
 
 #[derive(Debug)]
 pub(crate) struct Listing {
@@ -18,8 +26,11 @@ pub(crate) struct Listing {
     pub(crate) points: Vec<Point>,
     /// Those that have left the retention, and are not deleted yet.
     pub(crate) expired: Vec<Point>,
-    /// `None` if it is missing or damaged. A restore can do without it.
-    pub(crate) state: Option<State>,
+    /// The number at which the retention begins.
+    pub(crate) oldest: u64,
+    pub(crate) markers: Vec<u64>,
+    /// The last point that the state names. A restore can do without the state.
+    announced: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,58 +67,99 @@ impl Listing {
         let cannot = |error: io::Error| {
             Failure::Failed(format!("cannot read {}: {error}", folder.display()))
         };
-        let mut expired: Vec<Point> = Vec::new();
+        let (mut expired, mut markers): (Vec<Point>, Vec<u64>) = Default::default();
         for name in host.files.list(folder).map_err(cannot)? {
             expired.extend(Point::parse(&name));
+            markers.extend(name.strip_prefix(MARKER).and_then(|rest| rest.parse::<u64>().ok()));
         }
         expired.sort_unstable();
-        let oldest = state.as_ref().map_or(0, |it| it.oldest);
-        let points = expired.split_off(expired.partition_point(|it| it.number < oldest));
-        Ok(Self { folder: folder.into(), points, expired, state })
+        let named = state.as_ref().map(|state| state.oldest).max(markers.iter().copied().max());
+        let oldest = match (named, &expired[..]) {
+            (Some(oldest), [.., last]) if oldest > last.number => {
+                expired.iter().rfind(|point| point.is_full).map_or(oldest, |full| full.number)
+            }
+            (Some(oldest), _) => oldest,
+            (None, all) => all.first().map_or(0, |first| first.number),
+        };
+        let points = expired.split_off(expired.partition_point(|point| point.number < oldest));
+        let announced = state.map_or(0, |state| state.newest);
+        Ok(Self { folder: folder.into(), points, expired, oldest, markers, announced })
     }
 
-    /// The number of the last point that was written, even if its file is missing.
-    pub(crate) fn newest_number(&self) -> u64 {
-        let known = self.state.as_ref().map_or(0, |it| it.newest);
-        known.max(self.points.last().map_or(0, |it| it.number))
+    /// The number of the last point that is here.
+    pub(crate) fn newest(&self) -> u64 {
+        self.points.last().map_or(self.announced, |point| point.number)
     }
 
-    /// The chain that ends with the last point up to a time.
-    pub(crate) fn chain_at(&self, at_ms: u64) -> Result<&[Point], Failure> {
-        let count = self.points.partition_point(|it| it.time_ms <= at_ms);
-        let Some(last) = self.points[..count].last() else {
+    /// Says where the directory ends, if later points have been written.
+    pub(crate) fn early_end(&self) -> Option<String> {
+        let last = self.points.last().filter(|last| last.number < self.announced)?;
+        Some(format!(
+            "{} ends with the restore point of {} ({}) and lacks {}, as a copy of a running \
+             backup may",
+            self.folder.display(),
+            utc(last.time_ms),
+            last.name(),
+            counted(self.announced - last.number, "later point")
+        ))
+    }
+
+    /// The chain that ends with the latest point up to a time, or else with the last point.
+    pub(crate) fn chain_at(&self, at_ms: Option<u64>) -> Result<&[Point], Failure> {
+        let mut points = self.points.iter().enumerate();
+        let found = match at_ms {
+            Some(at_ms) => points
+                .filter(|(_, point)| point.time_ms <= at_ms)
+                .max_by_key(|(_, point)| point.time_ms),
+            None => points.next_back(),
+        };
+        let Some((index, last)) = found else {
             self.check_start()?;
             let folder = self.folder.display();
-            return Err(Failure::Failed(match self.points.first() {
+            return Err(Failure::Failed(match self.points.first().zip(at_ms) {
                 None => format!("{folder} has no restore point of a continuous backup"),
-                Some(first) => format!(
+                Some((first, at_ms)) => format!(
                     "{} is outside the retention of {folder}, which begins at {}",
                     utc(at_ms),
                     utc(first.time_ms)
                 ),
             }));
         };
-        let start = self.points[..count].iter().rposition(|it| it.is_full).unwrap_or(0);
-        let chain = &self.points[start..count];
+        let chain = self.chain_to(index)?;
+        // A missing point right after the chain may be the one for this time.
+        if at_ms > Some(last.time_ms) {
+            self.check_after(index)?;
+        }
+        Ok(chain)
+    }
+
+    /// The chain that ends with the point at an index.
+    pub(crate) fn chain_to(&self, index: usize) -> Result<&[Point], Failure> {
+        let start = self.points[..=index].iter().rposition(|point| point.is_full).unwrap_or(0);
+        let chain = &self.points[start..=index];
         if !chain[0].is_full {
             return Err(self.missing(chain[0].number - 1, None));
         }
         if let Some(pair) = chain.windows(2).find(|it| it[0].number + 1 != it[1].number) {
             return Err(self.missing(pair[0].number + 1, Some(pair[0])));
         }
-        // A missing point right after the chain may be the one for this time.
-        let next = self.points.get(count).map_or(self.newest_number() + 1, |it| it.number);
-        if next != last.number + 1 && at_ms > last.time_ms {
-            return Err(self.missing(last.number + 1, Some(*last)));
-        }
         Ok(chain)
+    }
+
+    /// Fails if there is a gap between the point at an index and the next.
+    pub(super) fn check_after(&self, index: usize) -> Result<(), Failure> {
+        match self.points[index..] {
+            [point, next, ..] if next.number != point.number + 1 => {
+                Err(self.missing(point.number + 1, Some(point)))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the oldest point of the retention is missing.
     pub(super) fn check_start(&self) -> Result<(), Failure> {
-        let (oldest, first) = (self.state.as_ref().map(|it| it.oldest), self.points.first());
-        let missing = oldest.filter(|&number| first.is_none_or(|it| it.number != number));
-        missing.map_or(Ok(()), |number| Err(self.missing(number, None)))
+        let first = self.points.first().map_or(0, |point| point.number);
+        if first == self.oldest { Ok(()) } else { Err(self.missing(self.oldest, None)) }
     }
 
     fn missing(&self, number: u64, before: Option<Point>) -> Failure {

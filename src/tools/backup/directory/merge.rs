@@ -101,7 +101,11 @@ pub(super) fn write(
             if op == Op::NewPages {
                 merger.drop_pages();
             } else if op == Op::Page {
-                merger.file.apply(&mut merger.pages, body).map_err(no_scratch)?;
+                merger
+                    .file
+                    .apply(&mut merger.pages, body)
+                    .map_err(no_scratch)?
+                    .ok_or_else(malformed)?;
             } else {
                 // No change of a key follows a correction that counts.
                 body.clone_into(&mut value);

@@ -12,7 +12,7 @@
 //! | `merge`, `sort` | turning a chain into an ordinary backup |
 
 mod delta;
-pub(super) mod listing;
+pub(crate) mod listing;
 mod merge;
 pub(super) mod pages;
 pub(super) mod records;
@@ -36,7 +36,15 @@ pub(crate) fn open_at(
     at_ms: Option<u64>,
 ) -> Result<(File, Contents), Failure> {
     let listing = Listing::read(host, folder)?;
-    let chain = listing.chain_at(at_ms.unwrap_or(u64::MAX))?;
+    let chain = listing.chain_at(at_ms)?;
+    let point = *chain.last().expect("a chain has a full backup");
+    if let Some(text) = listing.early_end().filter(|_| point.number == listing.newest()) {
+        host.note(&format!("restore: warning: {text}"));
+    }
+    if listing.points.iter().any(|other| *other > point && other.time_ms < point.time_ms) {
+        let text = "a clock was set back after this restore point, so its time may be wrong";
+        host.note(&format!("restore: warning: {text}"));
+    }
     let mut file = host.files.temporary(&host.files.temporary_folder()).map_err(no_scratch)?;
     let contents = merge::write(host, folder, chain, BufWriter::new(&file))?;
     file.rewind().map_err(no_scratch)?;
@@ -46,12 +54,15 @@ pub(crate) fn open_at(
 /// Checks every file, and merges every chain. Returns what the newest restore point holds.
 pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
     let listing = Listing::read(host, folder)?;
-    let check = |at_ms: u64| merge::write(host, folder, listing.chain_at(at_ms)?, io::sink());
-    for point in listing.points.iter().skip(1).filter(|it| it.is_full) {
-        check(point.time_ms.saturating_sub(1))?;
+    for (index, _) in listing.points.iter().skip(1).enumerate().filter(|(_, next)| next.is_full) {
+        merge::write(host, folder, listing.chain_to(index)?, io::sink())?;
+        listing.check_after(index)?;
     }
-    let contents = check(u64::MAX)?;
+    let contents = merge::write(host, folder, listing.chain_at(None)?, io::sink())?;
     listing.check_start()?;
+    if let Some(text) = listing.early_end() {
+        host.note(&format!("verify: warning: {text}"));
+    }
     let count = counted(listing.points.len(), "restore point");
     let (first, last) = (utc(listing.points[0].time_ms), utc(contents.header.started_ms));
     host.note(&format!("verify: {count} from {first} to {last}"));

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use peerage_core::encoding::put_varint;
@@ -18,6 +19,8 @@ use crate::tools::host::{File, Host};
 pub(crate) struct PageFile {
     file: File,
     end: u64,
+    /// The bytes of the pages that have not been forgotten.
+    used: u64,
 }
 
 /// Where the pages of one collection are, by their numbers.
@@ -48,12 +51,12 @@ impl Pages {
 
 impl PageFile {
     pub(crate) fn new(host: &Host, folder: &Path) -> io::Result<Self> {
-        Ok(Self { file: host.files.temporary(folder)?, end: 0 })
+        Ok(Self { file: host.files.temporary(folder)?, end: 0, used: 0 })
     }
 
     /// Gives up all pages, so that their space is used again.
     pub(super) fn clear(&mut self) {
-        self.end = 0;
+        (self.end, self.used) = (0, 0);
     }
 
     /// A missing page is empty.
@@ -82,19 +85,56 @@ impl PageFile {
         Ok(Some(body))
     }
 
-    /// Stores the page of a record.
-    pub(crate) fn apply(&mut self, pages: &mut Pages, mut body: &[u8]) -> io::Result<()> {
-        let malformed = || io::Error::other("a page of a collection is malformed");
-        let mut field = || take_number(&mut body).ok_or_else(malformed);
-        let (number, version, base) = (field()?, field()?, field()?);
-        let page = delta::apply(&self.read(pages, base)?, body, FRAME_BYTES_MAX);
-        let page = page.ok_or_else(malformed)?;
+    /// Stores the page of a record, and returns it; `None` if the record does not fit its base.
+    pub(crate) fn apply(
+        &mut self,
+        pages: &mut Pages,
+        mut body: &[u8],
+    ) -> io::Result<Option<Vec<u8>>> {
+        let [Some(number), Some(version), Some(base)] = [(); 3].map(|()| take_number(&mut body))
+        else {
+            return Ok(None);
+        };
+        let Some(page) = delta::apply(&self.read(pages, base)?, body, FRAME_BYTES_MAX) else {
+            return Ok(None);
+        };
         let place = pages.0.entry(number).or_default();
         if place.capacity < page.len() {
-            (place.offset, place.capacity) = (self.end, page.len() + page.len() / 2);
+            // Only a page that has grown gets room to grow again.
+            (place.offset, place.capacity) = (self.end, page.len() + place.capacity / 2);
             self.end += place.capacity as u64;
         }
+        self.used = self.used + page.len() as u64 - place.bytes as u64;
         (place.bytes, place.version) = (page.len(), version);
-        self.file.write_all_at(&page, place.offset)
+        self.file.write_all_at(&page, place.offset)?;
+        Ok(Some(page))
+    }
+
+    /// Gives up some pages. Their space is freed by the next compaction.
+    pub(crate) fn forget(&mut self, pages: &mut Pages, numbers: RangeInclusive<u64>) {
+        for (_, place) in pages.0.extract_if(numbers, |_, _| true) {
+            self.used -= place.bytes as u64;
+        }
+    }
+
+    /// Once a third of the file is unused, moves all pages to its front and cuts off the rest.
+    pub(crate) fn compact(&mut self, all: &mut dyn Iterator<Item = &mut Pages>) -> io::Result<()> {
+        if self.end <= self.used + self.used / 2 {
+            return Ok(());
+        }
+        let mut places: Vec<&mut Place> = all.flat_map(|pages| pages.0.values_mut()).collect();
+        places.sort_unstable_by_key(|place| place.offset);
+        let (mut end, mut page) = (0, Vec::new());
+        for place in places {
+            if place.offset != end {
+                page.resize(place.bytes, 0);
+                self.file.reader_at(place.offset).read_exact(&mut page)?;
+                self.file.write_all_at(&page, end)?;
+            }
+            (place.offset, place.capacity) = (end, place.bytes);
+            end += place.bytes as u64;
+        }
+        self.end = end;
+        self.file.truncate(end)
     }
 }

@@ -102,13 +102,14 @@ impl Op {
 
 impl Value {
     const PAGED: u8 = 2;
+    const PARTS: u8 = 3;
 
     pub(crate) fn encode(self) -> Vec<u8> {
         let (tag, stored) = match self {
             Self::Gone => return Vec::new(),
             Self::Whole(stored) => (1, stored),
             Self::Paged(version) => (Self::PAGED, Stored::of(&[], version)),
-            Self::Parts(version) => (3, Stored::of(&[], version)),
+            Self::Parts(version) => (Self::PARTS, Stored::of(&[], version)),
             Self::Damaged => return vec![4],
         };
         let mut body = keys::encode(&[stored]);
@@ -121,10 +122,16 @@ impl Value {
         match (tag, keys::decode(rest)?.pop()) {
             (1, Some(stored)) => Some(Self::Whole(stored)),
             (Self::PAGED, Some(stored)) => Some(Self::Paged(stored.shown)),
-            (3, Some(stored)) => Some(Self::Parts(stored.shown)),
+            (Self::PARTS, Some(stored)) => Some(Self::Parts(stored.shown)),
             (4, None) => Some(Self::Damaged),
             _ => None,
         }
+    }
+
+    /// The number of parts, if a value is `Parts`.
+    pub(crate) fn parts_in(body: &[u8]) -> Option<u64> {
+        let version = keys::decode(body.strip_prefix(&[Self::PARTS])?)?.pop()?.shown;
+        version.value.first_chunk().copied().map(u64::from_le_bytes)
     }
 
     /// Decodes a value only if it is `Paged`.

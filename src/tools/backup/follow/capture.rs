@@ -28,10 +28,12 @@ use crate::tools::backup::directory::records::{Op, Value};
 use crate::tools::backup::directory::state::Feed;
 use crate::tools::backup::output::json;
 use crate::tools::backup::snapshots::{Placement, Stop};
+use crate::tools::backup::status;
 use crate::tools::client::{Client, retry};
 use crate::tools::failure::Failure;
 use crate::tools::{pages, text};
 
+const BAD_CURSOR: &str = "bad_cursor";
 const EVENTS_MAX: u64 = 10_000;
 /// The pause before a replica that is behind is asked again, and how long it may stay behind.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -42,8 +44,7 @@ pub(super) struct Capture<'a> {
     pub(super) recorder: Recorder<'a>,
     pub(super) feeds: &'a mut BTreeMap<String, Feed>,
     pub(super) partitions: u16,
-    /// The number of changes that the feeds have reported.
-    pub(super) keys: u64,
+    pub(super) cluster: &'a str,
     /// The collections that the last attempt could not read, by bucket and key.
     pub(super) damaged: BTreeSet<(String, Vec<u8>)>,
 }
@@ -52,13 +53,13 @@ impl Capture<'_> {
     /// Step 1. Returns the listed buckets and the implicit ones.
     pub(super) fn catch_up(&mut self) -> Result<Vec<Bucket>, Stop> {
         let buckets = self.buckets()?;
-        let is_stale = |name: &String, feed: &mut Feed| {
-            let bucket = buckets.iter().find(|it| it.name == *name);
-            bucket.is_none_or(|it| it.is_single_partition() != feed.is_single_partition)
-        };
-        for (name, feed) in self.feeds.extract_if(.., is_stale) {
-            self.recorder.select(&name, feed.is_single_partition)?;
-            self.recorder.write(Op::Reset, &[], &json(&[(0, SLOTS - 1)]))?;
+        for name in self.feeds.keys().cloned().collect::<Vec<_>>() {
+            let bucket = buckets.iter().find(|bucket| bucket.name == name);
+            if bucket.map(Bucket::is_single_partition)
+                != Some(self.feeds[&name].is_single_partition)
+            {
+                self.drop_feed(&name)?;
+            }
         }
         let mut no_cut = Cut::open(self.client, &[])?;
         let mut barriers = vec![no_cut.barrier(self.client, self.partitions)?];
@@ -167,11 +168,20 @@ impl Capture<'_> {
                 Some(feed) => call.clone().text("cursor", &feed.cursor),
                 None => call.clone().json("snapshot", "true"),
             };
-            let answer = retry::read_bucket(self.client, &call)?.ok_or(Stop::SnapshotLost)?;
+            let answer = match retry::call_or_code(self.client, &call, &["no_bucket", BAD_CURSOR])?
+            {
+                Ok(answer) => answer,
+                Err(BAD_CURSOR) => {
+                    // After a failover, a node of another cluster may have begun this feed.
+                    status::confirm(self.client, self.cluster)?;
+                    self.drop_feed(name)?;
+                    return Err(Stop::SnapshotLost);
+                }
+                Err(_) => return Err(Stop::SnapshotLost),
+            };
             let cursor = answer.text("cursor").unwrap_or_default();
             let position = URL_SAFE_NO_PAD.decode(&cursor).unwrap_or_default();
             let keys = events::record(&mut self.recorder, placement, Op::Change, &answer)?;
-            self.keys += keys;
             let is_single_partition = bucket.is_single_partition();
             self.feeds.insert(name.clone(), Feed { is_single_partition, cursor });
             if barriers.iter().any(|it| it.is_passed_by(&position)) {
@@ -194,6 +204,13 @@ impl Capture<'_> {
             }
             cut.snapshots.renew(self.client)?;
         }
+    }
+
+    /// Voids all that the feed of a bucket has reported.
+    fn drop_feed(&mut self, name: &str) -> Result<(), Failure> {
+        let Some(feed) = self.feeds.remove(name) else { return Ok(()) };
+        self.recorder.select(name, feed.is_single_partition)?;
+        self.recorder.write(Op::Reset, &[], &json(&[(0, SLOTS - 1)]))
     }
 
     fn buckets(&mut self) -> Result<Vec<Bucket>, Failure> {

@@ -1,16 +1,19 @@
 //! Adds restore points to a directory, and deletes those that have left the retention.
 //!
 //! A point and its state are durable under other names before either is renamed. A chain is deleted
-//! only after the full backup that replaces it has been read back.
+//! only after the full backup that replaces it has been read back. Deleting needs no free space.
+//!
+//! After a failed write the memory is ahead of the files, so the directory must be opened again.
 
 use std::io;
 use std::path::Path;
 
 use super::recorder::Chain;
-use crate::tools::backup::directory::listing::{Listing, Point};
-use crate::tools::backup::directory::records::read_chain;
+use crate::tools::backup::directory::listing::{Listing, MARKER, Point};
+use crate::tools::backup::directory::records::{Op, read_chain};
 use crate::tools::backup::directory::state::{NEXT_STATE, STATE, State};
 use crate::tools::backup::output::cannot_write;
+use crate::tools::backup::verify::Header;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, File, Host};
 
@@ -19,114 +22,189 @@ const NEXT_POINT: &str = "point.next";
 
 /// The only writer of a directory.
 pub(super) struct Keeper<'a> {
-    pub(super) host: &'a Host,
+    host: &'a Host,
     folder: &'a Path,
     _lock: File,
     pub(super) listing: Listing,
     pub(super) state: State,
-    pub(super) chain: Chain,
-    /// The point that `state` and `chain` describe; `None` if the next must be a full backup.
-    pub(super) last: Option<Point>,
+    /// The newest chain with its last point, once it has been read or written.
+    chain: Option<(Chain, Point)>,
     /// The newest full backup that was read back, whatever the result.
     checked: u64,
 }
 
+/// A restore point that is being written.
+pub(super) struct Draft {
+    pub(super) file: File,
+    pub(super) chain: Chain,
+    /// The point that it builds on; `None` for a full backup.
+    pub(super) before: Option<Point>,
+}
+
 impl<'a> Keeper<'a> {
-    /// Locks a directory, and reads its newest chain.
-    pub(super) fn open(host: &'a Host, folder: &'a Path) -> Result<Self, Failure> {
-        let name = folder.display();
-        let made = host.files.create_folder(folder);
-        let lock = made.and_then(|()| host.files.open(&folder.join(LOCK), Access::Exclusive));
-        let lock = lock.map_err(|error| {
-            if error.kind() == io::ErrorKind::WouldBlock {
-                Failure::Failed(format!("another backup is writing to {name}"))
-            } else {
-                Failure::Usage(format!("cannot write to {name}: {error}"))
-            }
-        })?;
-        let listing = Listing::read(host, folder)?;
-        let newest = listing.newest_number();
-        if State::read(host, &folder.join(NEXT_STATE)).is_some_and(|it| it.newest == newest) {
-            rename(host, folder, NEXT_STATE, STATE).map_err(cannot_write)?;
-        }
-        let mut state = State::read(host, &folder.join(STATE)).unwrap_or_default();
-        let (mut chain, mut last) = (Chain::new(host, folder)?, None);
-        if newest > 0 {
-            let points = listing.chain_at(u64::MAX);
-            match points
-                .and_then(|it| read_chain(host, folder, it, &mut |record| chain.apply(record)))
-            {
-                Ok(()) if state.newest == newest => last = listing.points.last().copied(),
-                Ok(()) => host.note(&format!("backup: warning: {name} has lost its state")),
-                Err(why) => host.note(&format!("backup: warning: {why}")),
-            }
-        }
-        if let Some(cluster) = chain.cluster.take() {
-            state.cluster = cluster;
-        }
-        Ok(Self { host, folder, _lock: lock, listing, state, chain, last, checked: 0 })
+    pub(super) fn lock(host: &Host, folder: &Path) -> io::Result<File> {
+        host.files.create_folder(folder)?;
+        host.files.open(&folder.join(LOCK), Access::Exclusive)
     }
 
-    /// Opens the file of the next point. It begins a new chain if the present one is incomplete,
-    /// or if its full backup is from `due_ms` or earlier.
-    pub(super) fn begin(&mut self, due_ms: u64) -> Result<File, Failure> {
-        let (host, chain) = (self.host, self.listing.chain_at(u64::MAX));
-        if let (Err(why), Some(_)) = (&chain, self.last) {
-            host.note(&format!("backup: warning: {why}"));
+    /// Completes or removes what an interrupted run has left.
+    pub(super) fn open(host: &'a Host, folder: &'a Path, lock: File) -> Result<Self, Failure> {
+        let (listing, state) = (Listing::read(host, folder)?, State::default());
+        let mut keeper =
+            Self { host, folder, _lock: lock, listing, state, chain: None, checked: 0 };
+        keeper.discard_draft();
+        host.files.sync_folder(folder).map_err(cannot_write)?;
+        let next = folder.join(NEXT_STATE);
+        if State::read(host, &next).is_some_and(|state| state.newest == keeper.listing.newest()) {
+            let synced = host.files.open(&next, Access::Read).and_then(|file| file.sync());
+            synced.and_then(|()| keeper.rename(NEXT_STATE, STATE)).map_err(cannot_write)?;
+            keeper.listing = Listing::read(host, folder)?;
         }
-        if !chain.is_ok_and(|it| it[0].time_ms > due_ms && it.last() == self.last.as_ref()) {
-            (self.chain, self.last) = (Chain::new(host, self.folder)?, None);
-            self.state.feeds.clear();
-        }
-        self.create(NEXT_POINT).map_err(cannot_write)
+        keeper.state = State::read(host, &folder.join(STATE))
+            .unwrap_or_else(|| State { cluster: keeper.read_cluster(), ..State::default() });
+        Ok(keeper)
     }
 
-    /// Makes a complete file a restore point. Times before `kept_ms` need not stay restorable.
-    pub(super) fn commit(
-        &mut self,
-        file: &File,
-        point: Point,
-        kept_ms: u64,
-    ) -> Result<(), Failure> {
+    /// Deletes the points before the newest of these full backups that is intact.
+    pub(super) fn prune(&mut self, candidates: &[Point]) -> Result<(), Failure> {
         let (host, folder) = (self.host, self.folder);
-        self.state.newest = point.number;
-        self.state.oldest = self.oldest_needed(kept_ms).unwrap_or(point.number);
-        file.sync()
-            .and_then(|()| self.state.write(&self.create(NEXT_STATE)?))
-            .and_then(|()| rename(host, folder, NEXT_POINT, &point.name()))
-            .and_then(|()| rename(host, folder, NEXT_STATE, STATE))
-            .map_err(cannot_write)?;
-        (self.listing, self.last) = (Listing::read(host, folder)?, Some(point));
-        for expired in &self.listing.expired {
-            if let Err(error) = host.files.remove(&folder.join(expired.name())) {
-                host.note(&format!("backup: warning: cannot delete {}: {error}", expired.name()));
+        let known = self.listing.oldest.max(self.checked);
+        for &full in candidates.iter().rev().filter(|full| full.number > known) {
+            self.checked = self.checked.max(full.number);
+            match read_chain(host, folder, &[full], &mut |_| Ok(())) {
+                Ok(()) => {
+                    self.begin_retention_at(full.number).map_err(cannot_write)?;
+                    self.listing = Listing::read(host, folder)?;
+                    break;
+                }
+                Err(why) => self.warn(&format!("{why}; the older backups are kept")),
             }
+        }
+        // The newest go first, so that a copy that is being made gets a chain without a gap.
+        for expired in self.listing.expired.iter().rev() {
+            self.remove(&expired.name());
+        }
+        for number in &self.listing.markers {
+            // A marker has the bytes of the point that it was made from, until this empties it.
+            self.create(&format!("{MARKER}{number}")).map_err(cannot_write)?;
         }
         Ok(())
+    }
+
+    /// Begins the next point. It is a full backup if the newest chain is incomplete, or if
+    /// `is_outdated` holds for the full backup of that chain.
+    pub(super) fn begin(&mut self, is_outdated: &dyn Fn(Point) -> bool) -> Result<Draft, Failure> {
+        let (chain, before) = if let Some((chain, last)) = self.chain_to_continue(is_outdated)? {
+            (chain, Some(last))
+        } else {
+            self.state.feeds.clear();
+            (Chain::new(self.host, self.folder)?, None)
+        };
+        Ok(Draft { file: self.create(NEXT_POINT).map_err(cannot_write)?, chain, before })
+    }
+
+    /// Makes a complete file a restore point.
+    pub(super) fn commit(&mut self, draft: Draft, point: Point) -> Result<(), Failure> {
+        let is_first = self.listing.points.is_empty();
+        self.state.newest = point.number;
+        self.state.oldest = if is_first { point.number } else { self.listing.oldest };
+        draft
+            .file
+            .sync()
+            .and_then(|()| self.state.write(&self.create(NEXT_STATE)?))
+            .and_then(|()| self.rename(NEXT_POINT, &point.name()))
+            .and_then(|()| self.rename(NEXT_STATE, STATE))
+            .map_err(cannot_write)?;
+        for number in &self.listing.markers {
+            self.remove(&format!("{MARKER}{number}"));
+        }
+        self.listing = Listing::read(self.host, self.folder)?;
+        self.chain = Some((draft.chain, point));
+        Ok(())
+    }
+
+    /// Frees the space of a point that will not be completed.
+    pub(super) fn discard_draft(&self) {
+        self.remove(NEXT_POINT);
+    }
+
+    fn chain_to_continue(
+        &mut self,
+        is_outdated: &dyn Fn(Point) -> bool,
+    ) -> Result<Option<(Chain, Point)>, Failure> {
+        let known = self.chain.take();
+        let Some(&last) = self.listing.points.last() else { return Ok(None) };
+        let why = match self.listing.chain_at(None) {
+            Err(why) => why.to_string(),
+            Ok(points) if is_outdated(points[0]) => return Ok(None),
+            Ok(_) if self.state.newest != last.number => {
+                format!("{} lacks the state of its last restore point", self.folder.display())
+            }
+            Ok(_) if known.as_ref().is_some_and(|(_, end)| *end == last) => return Ok(known),
+            Ok(points) => {
+                let (mut chain, mut failure) = (Chain::new(self.host, self.folder)?, None);
+                let read = read_chain(self.host, self.folder, points, &mut |record| {
+                    let applied = chain.apply(record);
+                    if applied.is_err() && matches!(record.op, Op::Page | Op::End) {
+                        // These write the temporary file, so the chain is not at fault.
+                        failure = applied.err();
+                        return Err(io::ErrorKind::Other.into());
+                    }
+                    applied
+                });
+                match (failure, read) {
+                    (Some(error), _) => return Err(cannot_write(error)),
+                    (None, Ok(())) => return Ok(Some((chain, last))),
+                    (None, Err(why)) => why.to_string(),
+                }
+            }
+        };
+        self.warn(&format!("{why}; a full backup follows"));
+        Ok(None)
+    }
+
+    /// Records that the earlier points are not missing, but deleted.
+    fn begin_retention_at(&mut self, number: u64) -> io::Result<()> {
+        self.state.oldest = number;
+        let written = self.create(NEXT_STATE).and_then(|file| self.state.write(&file));
+        let last_expired = self.listing.points.iter().rfind(|point| point.number < number);
+        match (written, last_expired) {
+            (Ok(()), _) => self.rename(NEXT_STATE, STATE),
+            (Err(error), None) => Err(error),
+            // A full disk still allows a rename.
+            (Err(_), Some(point)) => self.rename(&point.name(), &format!("{MARKER}{number}")),
+        }
+    }
+
+    /// The id in the newest full backup, as far as that can be read.
+    fn read_cluster(&self) -> String {
+        let full = self.listing.points.iter().copied().rfind(|point| point.is_full);
+        let mut cluster = String::new();
+        drop(read_chain(self.host, self.folder, full.as_slice(), &mut |record| {
+            cluster = serde_json::from_slice::<Header>(record.body)?.cluster;
+            Err(io::Error::other("only the first record is needed"))
+        }));
+        cluster
     }
 
     fn create(&self, name: &str) -> io::Result<File> {
         self.host.files.open(&self.folder.join(name), Access::Private)
     }
 
-    fn oldest_needed(&mut self, kept_ms: u64) -> Option<u64> {
-        let (host, points) = (self.host, &self.listing.points);
-        let oldest = self.listing.state.as_ref().map_or(points.first()?.number, |it| it.oldest);
-        let full = points.iter().rfind(|it| it.is_full && it.time_ms <= kept_ms);
-        if let Some(&full) = full.filter(|it| it.number > oldest.max(self.checked)) {
-            self.checked = full.number;
-            match read_chain(host, self.folder, &[full], &mut |_| Ok(())) {
-                Ok(()) => return Some(full.number),
-                Err(why) => {
-                    host.note(&format!("backup: warning: {why}; the older backups are kept"));
-                }
-            }
-        }
-        Some(oldest)
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.host.files.rename(&self.folder.join(from), &self.folder.join(to))?;
+        self.host.files.sync_folder(self.folder)
     }
-}
 
-fn rename(host: &Host, folder: &Path, from: &str, to: &str) -> io::Result<()> {
-    host.files.rename(&folder.join(from), &folder.join(to))?;
-    host.files.sync_folder(folder)
+    fn remove(&self, name: &str) {
+        if let Err(error) = self.host.files.remove(&self.folder.join(name))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            self.warn(&format!("cannot delete {name}: {error}"));
+        }
+    }
+
+    fn warn(&self, text: &str) {
+        self.host.note(&format!("backup: warning: {text}"));
+    }
 }

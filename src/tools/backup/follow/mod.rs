@@ -2,22 +2,30 @@
 //!
 //! An increment is the change feed, corrected by snapshots, so the nodes store nothing for it.
 //!
+//! Any failure may pass, so it is tried again. The exceptions are a directory that another backup
+//! has locked, and wrong settings that show before the cluster has first been reached.
+//!
 //! | where | what |
 //! | --- | --- |
-//! | here | the schedule, retries and metrics |
+//! | here | the schedule and the retries |
 //! | `capture` | reading one restore point, and why its transactions are whole |
 //! | `events`, `collections` | its keys; the pages of its large collections |
-//! | `recorder` | writing its records |
+//! | `recorder`, `copies`, `count` | writing its records; the pages they build on; their keys |
 //! | `keeper` | resuming, committing and the retention |
+//! | `clocks`, `metrics` | dates and ages; the file for Prometheus |
 
 mod capture;
+mod clocks;
 mod collections;
+mod copies;
+mod count;
 mod events;
 mod keeper;
+mod metrics;
 mod recorder;
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -31,10 +39,12 @@ use super::status::{self, Status};
 use super::verify::Header;
 use crate::tools::client::Client;
 use crate::tools::failure::Failure;
-use crate::tools::host::{Access, Host};
+use crate::tools::host::Host;
 use crate::tools::text::{counted, utc};
 use capture::Capture;
+use clocks::{Ages, Readings, SKEW_MS_MAX};
 use keeper::Keeper;
+use metrics::Metrics;
 use recorder::Recorder;
 
 /// Nodes remember only recent changes, so the feeds are read this often whatever the interval.
@@ -43,6 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const ATTEMPTS_MAX: u32 = 16;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
+const FAILURE_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// The settings of a continuous backup.
 pub(crate) struct ContinuousBackup<'a> {
@@ -68,6 +79,30 @@ pub(crate) struct Added {
     damaged: usize,
 }
 
+/// What a run keeps through its failures.
+struct Follower<'a> {
+    settings: &'a ContinuousBackup<'a>,
+    host: &'a Host,
+    /// `None` at the start, and after a failure of the disk.
+    keeper: Option<Keeper<'a>>,
+    ages: Ages,
+    metrics: Metrics<'a>,
+    /// When the next point is due, in monotonic time.
+    due: Duration,
+    /// Whether the directory and its cluster have been reached, so that the settings are right.
+    has_started: bool,
+    /// Whether a write has failed since the last point.
+    has_failed: bool,
+    do_clocks_differ: bool,
+}
+
+/// Why no point was added.
+enum Obstacle {
+    Temporary(Failure),
+    /// A person must act.
+    Permanent(Failure),
+}
+
 impl ContinuousBackup<'_> {
     /// Adds restore points, and passes each to `on_added`. With `once`, it returns the number of
     /// damaged collections that the point lacks.
@@ -76,154 +111,253 @@ impl ContinuousBackup<'_> {
         client: &mut Client,
         on_added: &mut dyn FnMut(&Added) -> Result<(), Failure>,
     ) -> Result<usize, Failure> {
-        let host = &client.host.clone();
-        let mut keeper = Keeper::open(host, self.directory)?;
-        self.write_metrics(host, keeper.last.map_or(0, |it| it.time_ms), 0)
-            .map_err(Failure::Usage)?;
-        let mut status = self.status(client, &keeper.state.cluster)?;
-        keeper.state.cluster.clone_from(&status.cluster);
-        let (mut due, mut is_first) = (host.clock.now(), true);
+        let (host, interval_ms) = (&client.host.clone(), self.interval_ms);
+        let mut follower = Follower {
+            settings: self,
+            host,
+            keeper: None,
+            ages: Ages::default(),
+            metrics: Metrics { path: self.metrics_file, interval_ms, ..Metrics::default() },
+            due: host.clock.now(),
+            has_started: false,
+            has_failed: false,
+            do_clocks_differ: false,
+        };
+        let (mut is_news, mut pause_max) = (true, FAILURE_PAUSE);
         loop {
-            let added @ Added { point, keys, damaged, .. } =
-                self.add_point(client, &mut keeper, &status, due)?;
-            due = host.clock.now().max(due + Duration::from_millis(self.interval_ms));
-            status.clock.now_ms = point.time_ms;
-            if let Err(why) = self.write_metrics(host, point.time_ms, damaged) {
-                host.note(&format!("backup: warning: {why}"));
-            }
-            if std::mem::take(&mut is_first) || point.is_full {
+            let began = host.clock.now().max(follower.due);
+            let added = match follower.add_point(client) {
+                Ok(added) => added,
+                Err(Obstacle::Permanent(why)) => return Err(why),
+                Err(Obstacle::Temporary(why)) if self.once => {
+                    let why = why.to_string();
+                    let why = why.trim_end_matches('.');
+                    return Err(Failure::Failed(format!("{why}. No restore point was added.")));
+                }
+                Err(Obstacle::Temporary(why)) => {
+                    warn_of_retry(host, &why.to_string());
+                    // A full backup that never fits must not keep the cluster busy all the time.
+                    client.pause(host.clock.since(began).clamp(FAILURE_PAUSE, pause_max));
+                    (is_news, pause_max) = (true, FAILURE_PAUSE_MAX.min(2 * pause_max));
+                    continue;
+                }
+            };
+            let Added { point, keys, damaged, .. } = added;
+            follower.due = host.clock.now().max(began + Duration::from_millis(interval_ms));
+            follower.metrics.set_time(host, point.time_ms);
+            follower.metrics.damaged = damaged;
+            follower.metrics.publish(host);
+            if is_news || point.is_full {
                 let what = if point.is_full { "a full backup" } else { "an increment" };
-                host.note(&format!(
-                    "backup: {what} of {} at {}",
-                    counted(keys, "key"),
-                    utc(point.time_ms)
-                ));
+                let (keys, time) = (counted(keys, "key"), utc(point.time_ms));
+                host.note(&format!("backup: {what} of {keys} at {time}"));
             }
-            on_added(&added)?;
+            (is_news, pause_max) = (false, FAILURE_PAUSE);
+            match on_added(&added) {
+                // The output may lie on a full disk too.
+                Err(Failure::Failed(why)) if !self.once => {
+                    host.note(&format!("backup: warning: {why}"));
+                }
+                reported => reported?,
+            }
             if self.once {
                 return Ok(damaged);
             }
         }
     }
 
-    /// Adds the point that is due at a time. `status` has the time of the one before it.
-    fn add_point(
-        &self,
-        client: &mut Client,
-        keeper: &mut Keeper<'_>,
-        status: &Status,
-        due: Duration,
-    ) -> Result<Added, Failure> {
-        let (host, now_ms) = (keeper.host, status.clock.now_ms);
-        let file = keeper.begin(now_ms.saturating_sub(self.full_every_ms.min(self.keep_ms)))?;
-        let mut capture = Capture {
-            client,
-            recorder: Recorder::new(host, &file, &mut keeper.chain)?,
-            feeds: &mut keeper.state.feeds,
-            partitions: status.partitions,
-            keys: 0,
-            damaged: BTreeSet::new(),
-        };
-        let is_full = keeper.last.is_none();
-        if is_full {
-            let version = String::from(env!("CARGO_PKG_VERSION"));
-            let header = Header { version, cluster: status.cluster.clone(), started_ms: now_ms };
-            capture.recorder.write(Op::Header, &[], &json(&header))?;
-        }
-        let left = || due.saturating_sub(host.clock.now());
-        while !is_full && left() > POLL_INTERVAL {
-            capture.client.pause(POLL_INTERVAL);
-            self.persist(&mut capture, &status.cluster, |it| it.catch_up().map(drop))?;
-        }
-        capture.client.pause(left());
-        let (started_ms, ended_ms) =
-            self.persist(&mut capture, &status.cluster, Capture::attempt)?;
-        let time_ms = ended_ms.max(keeper.listing.points.last().map_or(0, |it| it.time_ms + 1));
-        let point = Point { number: keeper.listing.newest_number() + 1, time_ms, is_full };
-        let (keys, damaged) = (capture.keys, capture.damaged.len());
-        capture.finish(&link(point, keeper.last))?;
-        keeper.commit(&file, point, ended_ms.saturating_sub(self.keep_ms))?;
-        let bytes = file.size().map_err(cannot_write)?;
-        Ok(Added { point, started_ms, keys, bytes, damaged })
-    }
-
-    /// Repeats a step through the failures of the cluster. Returns the cluster's time before and
-    /// after the attempt that succeeded.
+    /// Repeats a step through the failures of the cluster, each time on another node. Returns the
+    /// cluster's time before and after the attempt that succeeded.
     fn persist<'a>(
         &self,
         capture: &mut Capture<'a>,
-        cluster: &str,
         step: fn(&mut Capture<'a>) -> Result<(), Stop>,
     ) -> Result<(u64, u64), Failure> {
         let attempt = |capture: &mut Capture<'a>| -> Result<(u64, u64), Stop> {
-            let started_ms = self.status(capture.client, cluster)?.clock.now_ms;
+            let started_ms = status::of_cluster(capture.client, capture.cluster)?.time_ms();
             step(capture)?;
             // The clock is rounded down, and the point must have no write that is later.
-            Ok((started_ms, self.status(capture.client, cluster)?.clock.now_ms + 1))
+            Ok((started_ms, status::confirm(capture.client, capture.cluster)?.time_ms() + 1))
         };
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let why = match attempt(capture) {
+            let stop = match attempt(capture) {
                 Ok(times) => return Ok(times),
-                Err(Stop::SnapshotLost) if attempts < ATTEMPTS_MAX => {
+                Err(Stop::Failed(why)) if capture.recorder.is_broken => return Err(why),
+                Err(stop) => stop,
+            };
+            capture.client.change_node();
+            let why = match stop {
+                Stop::SnapshotLost if attempts < ATTEMPTS_MAX => {
                     capture.client.pause(RETRY_PAUSE * attempts);
                     continue;
                 }
-                Err(Stop::SnapshotLost) => {
+                Stop::SnapshotLost => {
                     String::from("a partition has no majority, or leaders or buckets keep changing")
                 }
-                Err(Stop::Failed(why @ Failure::Usage(_))) => return Err(why),
-                Err(Stop::Failed(why)) => why.to_string(),
-                Err(Stop::SnapshotFailed(why)) => why,
+                Stop::Failed(why) => why.to_string(),
+                Stop::SnapshotFailed(why) => why,
             };
-            let why = why.trim_end_matches('.');
-            if self.once || capture.recorder.is_broken {
-                return Err(Failure::Failed(format!("{why}. No restore point was added.")));
+            if self.once {
+                return Err(Failure::Failed(why));
             }
-            capture.client.host.note(&format!("backup: warning: {why}; trying again"));
+            capture.recorder.metrics = None;
+            warn_of_retry(&capture.client.host, &why);
             capture.client.pause(FAILURE_PAUSE);
             attempts = 0;
         }
     }
+}
 
-    /// The state of the cluster, if it is the directory's. A new directory has an empty id.
-    fn status(&self, client: &mut Client, cluster: &str) -> Result<Status, Failure> {
-        let status = status::read(client)?;
-        if !cluster.is_empty() && status.cluster != cluster {
-            return Err(Failure::Usage(format!(
-                "{} holds backups of cluster {cluster}, not of {}; use another directory",
-                self.directory.display(),
-                status.cluster
-            )));
-        } else if !Capability::Cuts.exists_at(status.feature_level) {
-            let text = "a continuous backup needs feature level 5; run `peerage cluster upgrade`";
-            return Err(Failure::Failed(String::from(text)));
+impl<'a> Follower<'a> {
+    fn add_point(&mut self, client: &mut Client) -> Result<Added, Obstacle> {
+        let mut keeper = match self.keeper.take() {
+            Some(keeper) => keeper,
+            None => self.open()?,
+        };
+        let added = match self.find_cluster(client, &keeper.state.cluster) {
+            Ok(status) => {
+                self.has_started = true;
+                keeper.state.cluster.clone_from(&status.cluster);
+                let written = self.write_point(client, &mut keeper, &status);
+                self.has_failed = written.is_err();
+                self.metrics.progress.set(None);
+                Ok(written.inspect_err(|_| keeper.discard_draft()).map_err(Obstacle::Temporary)?)
+            }
+            Err(obstacle) => Err(obstacle),
+        };
+        self.keeper = Some(keeper);
+        added
+    }
+
+    fn open(&mut self) -> Result<Keeper<'a>, Obstacle> {
+        let (host, folder) = (self.host, self.settings.directory);
+        let name = folder.display();
+        let lock = Keeper::lock(host, folder).map_err(|error| {
+            let text = format!("cannot write to {name}: {error}");
+            if error.kind() == ErrorKind::WouldBlock {
+                Obstacle::Permanent(Failure::Failed(format!("another backup is writing to {name}")))
+            } else if !self.has_started && is_wrong_path(&error) {
+                Obstacle::Permanent(Failure::Usage(text))
+            } else {
+                Obstacle::Temporary(Failure::Failed(text))
+            }
+        })?;
+        let keeper = Keeper::open(host, folder, lock).map_err(Obstacle::Temporary)?;
+        if !self.has_started {
+            let last = keeper.listing.chain_at(None).ok().and_then(<[Point]>::last);
+            self.metrics.set_time(host, last.map_or(0, |point| point.time_ms));
+            if let Some(error) = self.metrics.write(host).err().filter(is_wrong_path) {
+                return Err(Obstacle::Permanent(Failure::Usage(error.to_string())));
+            }
         }
-        Ok(status)
+        Ok(keeper)
     }
 
-    fn write_metrics(&self, host: &Host, time_ms: u64, damaged: usize) -> Result<(), String> {
-        let Some(path) = self.metrics_file else { return Ok(()) };
-        let gauges = [
-            ("timestamp_seconds", "The time of the newest restore point.", time_ms / 1_000),
-            (
-                "interval_seconds",
-                "The time between restore points.",
-                self.interval_ms.div_ceil(1_000),
-            ),
-            ("damaged_collections", "The collections that the newest one lacks.", damaged as u64),
-        ];
-        let lines = gauges.map(|(name, help, value)| {
-            let name = format!("peerage_backup_{name}");
-            format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
+    /// Chooses a node of the directory's cluster. A new directory has an empty id.
+    fn find_cluster(&self, client: &mut Client, cluster: &str) -> Result<Status, Obstacle> {
+        let (mut strangers, mut other) = (BTreeSet::new(), String::new());
+        let chosen = client.choose_node(&mut |answer| {
+            if let Some(id) = answer.text("cluster").filter(|id| id != cluster) {
+                strangers.insert(answer.text("id"));
+                other = id;
+            }
+            Status::parse(answer, cluster).map(drop)
         });
-        let next = path.with_added_extension("next");
-        let written = host
-            .files
-            .open(&next, Access::Write)
-            .and_then(|mut file| file.write_all(lines.concat().as_bytes()))
-            .and_then(|()| host.files.rename(&next, path));
-        written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+        // One such node may have lost its disk, while the others are only down.
+        let enough = if self.settings.once { 1 } else { client.node_count() };
+        let is_foreign = !self.has_started && !cluster.is_empty() && strangers.len() >= enough;
+        match chosen.and_then(|answer| Status::parse(&answer, cluster)) {
+            Ok(status) if self.has_started || Capability::Cuts.exists_at(status.feature_level) => {
+                Ok(status)
+            }
+            Ok(_) => Err(Obstacle::Permanent(Failure::Failed(String::from(
+                "a continuous backup needs feature level 5; run `peerage cluster upgrade`",
+            )))),
+            Err(_) if is_foreign => Err(Obstacle::Permanent(Failure::Usage(format!(
+                "{} holds backups of cluster {cluster}, not of {other}; use another directory",
+                self.settings.directory.display()
+            )))),
+            Err(why) => Err(Obstacle::Temporary(why)),
+        }
     }
+
+    /// Deletes what has left the retention, and then adds the point that is due.
+    fn write_point(
+        &mut self,
+        client: &mut Client,
+        keeper: &mut Keeper<'_>,
+        status: &Status,
+    ) -> Result<Added, Failure> {
+        let (host, settings, due) = (self.host, self.settings, self.due);
+        let (readings, points) = (self.read_clocks(status.time_ms()), &keeper.listing.points);
+        let (now_ms, keep) =
+            (readings.date_after(points.last()), Duration::from_millis(settings.keep_ms));
+        let old = self.ages.older_than(keep, points, readings, host.clock.now());
+        keeper.prune(&old)?;
+        let full_every_ms = settings.full_every_ms.min(settings.keep_ms);
+        let mut draft = keeper.begin(&|full| full.time_ms.abs_diff(now_ms) >= full_every_ms)?;
+        let mut capture = Capture {
+            client,
+            recorder: Recorder::new(host, &draft.file, &mut draft.chain)?,
+            feeds: &mut keeper.state.feeds,
+            partitions: status.partitions,
+            cluster: &status.cluster,
+            damaged: BTreeSet::new(),
+        };
+        let is_full = draft.before.is_none();
+        if is_full {
+            let version = String::from(env!("CARGO_PKG_VERSION"));
+            let header = Header { version, cluster: status.cluster.clone(), started_ms: now_ms };
+            capture.recorder.write(Op::Header, &[], &json(&header))?;
+            capture.recorder.metrics = (!self.has_failed).then_some(&self.metrics);
+        }
+        let left = || due.saturating_sub(host.clock.now());
+        while !is_full && left() > POLL_INTERVAL {
+            capture.client.pause(POLL_INTERVAL);
+            settings.persist(&mut capture, |capture| capture.catch_up().map(drop))?;
+        }
+        capture.client.pause(left());
+        let (started_ms, cluster_ms) = settings.persist(&mut capture, Capture::attempt)?;
+        let readings = Readings { cluster_ms, host_ms: host.clock.unix_ms() + 1 };
+        let time_ms = readings.date_after(keeper.listing.points.last());
+        let point = Point { number: keeper.listing.newest() + 1, time_ms, is_full };
+        let (keys, damaged) = (capture.recorder.keys.total(), capture.damaged.len());
+        capture.finish(&link(point, draft.before))?;
+        let bytes = draft.file.size().map_err(cannot_write)?;
+        keeper.commit(draft, point)?;
+        Ok(Added { point, started_ms: started_ms.min(time_ms), keys, bytes, damaged })
+    }
+
+    /// Warns when the two clocks begin to differ.
+    fn read_clocks(&mut self, cluster_ms: u64) -> Readings {
+        let host_ms = self.host.clock.unix_ms();
+        let do_differ = cluster_ms.abs_diff(host_ms) > SKEW_MS_MAX;
+        if !std::mem::replace(&mut self.do_clocks_differ, do_differ) && do_differ {
+            let [cluster, host] = [cluster_ms, host_ms].map(utc);
+            self.host.note(&format!(
+                "backup: warning: the cluster's clock shows {cluster}, and this host's {host}"
+            ));
+        }
+        Readings { cluster_ms, host_ms }
+    }
+}
+
+fn warn_of_retry(host: &Host, why: &str) {
+    host.note(&format!("backup: warning: {}; trying again", why.trim_end_matches('.')));
+}
+
+fn is_wrong_path(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::NotFound
+            | ErrorKind::PermissionDenied
+            | ErrorKind::AlreadyExists
+            | ErrorKind::NotADirectory
+            | ErrorKind::IsADirectory
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::InvalidFilename
+            | ErrorKind::InvalidInput
+    )
 }

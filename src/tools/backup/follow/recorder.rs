@@ -2,16 +2,18 @@
 //!
 //! A [`Chain`] changes only by records, so reading the files after a crash gives the same one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use super::copies::CollectionCopy;
+use super::count::KeyCount;
+use super::metrics::Metrics;
 use crate::tools::backup::directory::pages::{Label, PageFile, Pages};
 use crate::tools::backup::directory::records::{
     Op, Record, RecordWriter, Selected, Value, slot_of,
 };
 use crate::tools::backup::output::cannot_write;
-use crate::tools::backup::verify::Header;
 use crate::tools::failure::Failure;
 use crate::tools::host::{File, Host};
 use crate::tools::pages::Version;
@@ -20,13 +22,15 @@ pub(super) struct Recorder<'a> {
     pub(super) host: &'a Host,
     writer: RecordWriter<'a>,
     pub(super) chain: &'a mut Chain,
+    pub(super) keys: KeyCount,
+    /// Told of each record of a full backup, unless an attempt has failed.
+    pub(super) metrics: Option<&'a Metrics<'a>>,
     /// Whether a write has failed, so that the file may lack a record.
     pub(super) is_broken: bool,
 }
 
 /// What the next increment builds on.
 pub(super) struct Chain {
-    pub(super) cluster: Option<String>,
     /// The body of the last `Buckets` record.
     pub(super) buckets: Vec<u8>,
     selected: Selected,
@@ -42,8 +46,11 @@ struct Collections {
     pending: BTreeMap<Vec<u8>, Version>,
     /// The corrections that have a head, or that hide a pending one.
     corrected: BTreeMap<Vec<u8>, Option<Version>>,
-    /// Each with the name of its anchor.
-    copies: BTreeMap<Vec<u8>, (Vec<u8>, Pages)>,
+    copies: BTreeMap<Vec<u8>, CollectionCopy>,
+    /// The copies that this point has added pages to.
+    touched: BTreeSet<Vec<u8>>,
+    /// The copies that are needed only until this point ends.
+    replaced: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> Recorder<'a> {
@@ -56,12 +63,21 @@ impl<'a> Recorder<'a> {
             host,
             writer: RecordWriter::new(file).map_err(cannot_write)?,
             chain,
+            keys: KeyCount::default(),
+            metrics: None,
             is_broken: false,
         })
     }
 
     pub(super) fn write(&mut self, op: Op, key: &[u8], body: &[u8]) -> Result<(), Failure> {
         let record = Record { op, key, body };
+        self.keys.is_full |= op == Op::Header;
+        if op == Op::Change {
+            self.keys.add(&self.chain.selected.name, key, !body.is_empty());
+        }
+        if let Some(metrics) = self.metrics {
+            metrics.advance(self.host);
+        }
         let written = self.writer.write(record).and_then(|()| self.chain.apply(record));
         self.is_broken |= written.is_err();
         written.map_err(cannot_write)
@@ -78,7 +94,7 @@ impl<'a> Recorder<'a> {
 
     /// Begins a copy of a key's pages, unless there is one with this anchor.
     pub(super) fn begin_pages(&mut self, key: &[u8], anchor: &[u8]) -> Result<(), Failure> {
-        let is_begun = self.chain.current.copies.get(key).is_some_and(|it| it.0 == anchor);
+        let is_begun = self.chain.current.copies.get(key).is_some_and(|copy| copy.anchor == anchor);
         if is_begun { Ok(()) } else { self.write(Op::NewPages, key, anchor) }
     }
 
@@ -103,7 +119,6 @@ impl Chain {
     /// An empty chain, whose temporary file lies in `folder`.
     pub(super) fn new(host: &Host, folder: &Path) -> Result<Self, Failure> {
         Ok(Self {
-            cluster: None,
             buckets: Vec::new(),
             selected: Selected::default(),
             current: Collections::default(),
@@ -113,7 +128,7 @@ impl Chain {
     }
 
     pub(super) fn pages_of(&self, key: &[u8]) -> &Pages {
-        &self.current.copies.get(key).expect("the copy has begun").1
+        &self.current.copies.get(key).expect("the copy has begun").pages
     }
 
     /// The heads at the cut whose pages may be missing, with their keys.
@@ -128,9 +143,9 @@ impl Chain {
 
     pub(super) fn apply(&mut self, record: Record<'_>) -> io::Result<()> {
         let Record { op, key, body } = record;
-        let Collections { pending, corrected, copies } = &mut self.current;
+        let Collections { pending, corrected, copies, touched, replaced } = &mut self.current;
         match op {
-            Op::Header => self.cluster = Some(serde_json::from_slice::<Header>(body)?.cluster),
+            Op::Header => {}
             Op::Buckets => self.buckets = body.into(),
             Op::Bucket => {
                 let former = std::mem::replace(&mut self.selected, Selected::of(record));
@@ -142,11 +157,21 @@ impl Chain {
                 let bucket = self.selected.placed();
                 let stays = |slot: u16| ranges.iter().all(|it| slot < it.0 || it.1 < slot);
                 pending.retain(|key, _| stays(slot_of(bucket, key)));
-                copies.retain(|key, _| stays(slot_of(bucket, key)));
+                for (_, mut copy) in copies.extract_if(.., |key, _| !stays(slot_of(bucket, key))) {
+                    self.file.forget(&mut copy.pages, 0..=u64::MAX);
+                }
             }
             Op::Change => {
                 pending.remove(key);
                 pending.extend(Value::head_in(body).map(|head| (key.to_vec(), head)));
+                if let Some(copy) = copies.get_mut(key) {
+                    replaced.remove(key);
+                    if let Some(count) = Value::parts_in(body) {
+                        self.file.forget(&mut copy.pages, count.saturating_add(1)..=u64::MAX);
+                    } else if !pending.contains_key(key) {
+                        replaced.insert(key.into());
+                    }
+                }
             }
             Op::Correction => {
                 let head = Value::head_in(body);
@@ -154,8 +179,20 @@ impl Chain {
                     corrected.insert(key.into(), head);
                 }
             }
-            Op::NewPages => drop(copies.insert(key.into(), (body.into(), Pages::default()))),
-            Op::Page => self.file.apply(&mut copies.entry(key.into()).or_default().1, body)?,
+            Op::NewPages => {
+                if let Some(mut former) = copies.insert(key.into(), CollectionCopy::new(body)) {
+                    self.file.forget(&mut former.pages, 0..=u64::MAX);
+                }
+                if !pending.contains_key(key) {
+                    replaced.insert(key.into());
+                }
+            }
+            Op::Page => {
+                if let Some(copy) = copies.get_mut(key) {
+                    copy.apply(&mut self.file, body)?;
+                    touched.insert(key.into());
+                }
+            }
             Op::Cut | Op::End => {
                 for bucket in self.others.values_mut().chain([&mut self.current]) {
                     let corrected = std::mem::take(&mut bucket.corrected);
@@ -163,6 +200,24 @@ impl Chain {
                 }
             }
         }
-        Ok(())
+        if op == Op::End { self.free_space() } else { Ok(()) }
+    }
+
+    /// Drops the pages that no collection has any more.
+    fn free_space(&mut self) -> io::Result<()> {
+        for bucket in self.others.values_mut().chain([&mut self.current]) {
+            for key in std::mem::take(&mut bucket.replaced) {
+                let mut copy = bucket.copies.remove(&key).unwrap_or_default();
+                self.file.forget(&mut copy.pages, 0..=u64::MAX);
+            }
+            for key in std::mem::take(&mut bucket.touched) {
+                if let Some(copy) = bucket.copies.get_mut(&key) {
+                    copy.sweep(&mut self.file);
+                }
+            }
+        }
+        let buckets = self.others.values_mut().chain([&mut self.current]);
+        let copies = buckets.flat_map(|bucket| bucket.copies.values_mut());
+        self.file.compact(&mut copies.map(|copy| &mut copy.pages))
     }
 }

@@ -41,6 +41,12 @@ impl PageVersion {
         self.version
     }
 
+    /// The numbers of the pages directly below the stored page with this number.
+    pub fn numbers_below(number: u64, stored: Bytes) -> Vec<u64> {
+        let page = StoredPage::decode(PageId { number, ..PageId::FIRST }, stored);
+        page.pages().flat_map(Page::children).map(|child| child.number).collect()
+    }
+
     /// The pages directly below this one; `None` if `stored` is not this version.
     pub fn children(self, stored: Bytes) -> Option<Vec<Self>> {
         let page = StoredPage::decode(self.id, stored);
