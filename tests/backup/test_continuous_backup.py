@@ -6,6 +6,7 @@ A point is restored into a spare node, where Redis commands must show the same a
 import json
 import random
 import shutil
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -165,8 +166,11 @@ class ContinuousBackup(Case):
                 path.write_bytes(wrong)
                 self.assertIn(path.name, cli("backup", "verify", self.directory, code=1))
             path.unlink()
-            said = cli("backup", "verify", self.directory, code=1)
-            self.assertIn(f"{path.name[:10]}-* is missing", said)
+            if path == files[-1]:
+                self.assertIn(files[-2].name, cli("backup", "verify", self.directory))
+            else:
+                said = cli("backup", "verify", self.directory, code=1)
+                self.assertIn(f"{path.name[:10]}-* is missing", said)
             path.write_bytes(whole)
         self.assertIn("name its directory", cli("backup", "verify", files[0], code=1))
         files[1].write_bytes(b"")
@@ -219,6 +223,27 @@ class ContinuousBackup(Case):
         text = metrics.read_text()
         self.assertIn(f"peerage_backup_timestamp_seconds {point['time_ms'] // 1000}\n", text)
         self.assertEqual(run("promtool", "check", "metrics", input=text), "")
+
+    def test_it_outlasts_a_full_log_and_a_rotated_token(self):
+        flags, tokens = self.tokens()
+        (node,) = self.form([self.node("guarded", *SMALL, *flags)], flags)
+        self.addCleanup(node.kill)
+        accepted, own = flags[1], self.folder / "token"
+        own.write_text(tokens["read"])
+        command = [PEERAGE, "backup", "follow", self.directory, "--addr", node.addr, "-o", "jsonl"]
+        command += ["--interval", "100ms", "--token-file", own]
+        with open("/dev/full", "wb") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        wait_for("two points", lambda: len(self.files()) > 1)
+        lines = accepted.read_text().splitlines(keepends=True)
+        accepted.write_text("".join(line for line in lines if "read" not in line.split()))
+        node.process.send_signal(signal.SIGHUP)
+        wait_for("the revocation", lambda: not node.ask("AUTH", token=tokens["read"])["ok"])
+        before = len(self.files())
+        own.write_text(tokens["write"])
+        wait_for("further points", lambda: len(self.files()) > before + 2)
 
     def test_it_writes_nothing_to_a_cluster_that_is_busy(self):
         self.source, *others = self.cluster(3, *SMALL)

@@ -108,6 +108,21 @@ fn a_continuous_backup_restores_to_each_increment() {
 }
 
 #[test]
+fn a_continuous_backup_verifies_and_goes_on_with_an_increment() {
+    let (nodes, backup) = (start("masterless", 3), folder());
+    copy_files(RELEASE, "continuous/", backup.path());
+    let (source, path) = (&nodes[0], backup.path().display());
+    assert!(succeed(source, &format!("backup verify {path}")).contains("3 restore points"));
+    words(source, "SET point 3");
+    words(source, "RPUSH growing 3");
+    let follow = format!("backup follow {path} --once --keep 100y --full-every 100y");
+    assert!(succeed(source, &follow).contains("an increment"));
+    let target = Node::cluster(1, &["--partitions", "16"]).remove(0);
+    succeed(&target, &format!("backup restore {path} --yes"));
+    assert_restore_point(&target, 3);
+}
+
+#[test]
 fn a_rehearsal_meets_its_expectations() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/7550ea5/rehearsal.toml");
     let output = cli(&["sim", "run", path]);
