@@ -56,6 +56,30 @@ bounds! {
     // Layouts.
 
     // Request ids and retries.
+    /// How long a replica remembers a client's request id, or its fence. The outcome of a write
+    /// with an older id is unknown.
+    RequestIdMs = "request_id_ms", 2_000, crate::limits::REQUEST_MEMORY_MS;
+    /// How many request ids of clients a shard remembers. The oldest are forgotten first.
+    RequestIds = "request_ids", 32, crate::limits::REQUESTS_REMEMBERED as u64;
+    /// How long a replica remembers the id that a coordinator gave to a forwarded write. The
+    /// outcome of a late write with an older id is unknown.
+    ForwardedIdMs = "forwarded_id_ms", 1_000, crate::limits::FORWARDED_DEDUP_MS;
+    /// How many such ids a shard remembers.
+    ForwardedIds = "forwarded_ids", 32, crate::limits::FORWARDED_DEDUP_MAX as u64;
+    /// How long a replica remembers its part of a logged batch. A later replay may write the part
+    /// again, as a loser to every newer value.
+    BatchPartMs = "batch_part_ms", 2_000, crate::limits::LOGGED_BATCH_DEDUP_MS;
+    /// The retry markers of one key. A further retry at `quorum` needs every replica.
+    RetryMarkers = "retry_markers", 8, crate::limits::RETRY_MARKERS_MAX as u64;
+    /// The age of a request id from which its leader asks the other replicas for an earlier
+    /// attempt. A younger duplicate is removed by its retry marker.
+    LateWriteMs = "late_write_ms", 200, 1_000;
+    /// The replaced writes that a hint names. Anti-entropy brings the earlier ones.
+    HintWrites = "hint_writes", 1, 32;
+    /// How long a log stores the result of a request. The outcome of an older one is unknown.
+    LogResultMs = "log_result_ms", 3_000, crate::limits::REQUEST_MEMORY_MS;
+    /// The same for a write without a client's id, whose result is only in memory.
+    LogRecentMs = "log_recent_ms", 700, crate::limits::LOG_RECENT_MS;
 
     // Expiry, siblings and clocks.
 

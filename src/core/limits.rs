@@ -188,12 +188,11 @@ pub const LOSERS_MAX: usize = 8;
 pub const LOSER_BYTES_MAX: usize = 64 * 1024;
 /// Age at which a losing sibling may be dropped, in milliseconds: seven days.
 pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// The deduplication window: how long a node remembers a client's request id, in milliseconds. It
-/// is long enough for every retry.
+/// The deduplication window: how long a node remembers a client's request id, in milliseconds.
 pub const REQUEST_MEMORY_MS: u64 = 600_000;
 /// Most request ids that a node remembers across its shards: about 128 bytes each, 48 MiB. If more
 /// arrive within ten minutes, the oldest are evicted. They take at most 1/8 of a shard's memory.
-/// The retry of a forgotten id is a new write.
+/// The retry of a forgotten id has an unknown outcome, or is a new write if the id has no date.
 pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
 /// The deduplication window for parts of logged batches, in milliseconds. Their number has the same
 /// limit as request ids. Across a restart, the window is that of request ids.
@@ -207,8 +206,8 @@ pub const FORWARDED_DEDUP_MAX: usize = 128 * 1024;
 /// Most refusal records per shard: requests that it must no longer coordinate, because a client
 /// asked for their outcome. At the limit, an outcome is `unknown` instead of `not_applied`.
 pub const REFUSAL_RECORDS_MAX: usize = 65_536;
-/// Retry markers on a key beyond which its coordinator adds no more. The first attempt of a further
-/// retry can outlive a delete.
+/// Retry markers on a key beyond which its coordinator adds no more. A further retry with a dated
+/// id at `quorum` needs every replica. Otherwise its first attempt can outlive a delete.
 pub const RETRY_MARKERS_MAX: usize = 256;
 /// Retry markers per partition that a replica checks for garbage collection at a time.
 pub const RETRY_MARKERS_WATCHED_MAX: usize = 512;

@@ -411,6 +411,10 @@ bugs! {
     ConversionSkipsFailedBatch = "conversion-skips-failed-batch",
     /// A write that replaces a retried one leaves the attempts that it has not seen. K1.
     FirstAttemptSurvives = "first-attempt-survives",
+    /// A replica takes a request id that it has forgotten for a new one. A1.
+    ForgottenIdIsNew = "forgotten-id-is-new",
+    /// A majority acknowledges a retry although its key has no room for the marker. T2.
+    RetryWithoutMarker = "retry-without-marker",
     /// A rebuild ends without asking every holder what a surviving version had replaced. C1.
     RebuildKeepsOrphans = "rebuild-keeps-orphans",
     /// The content check merges the copies, so a value that one has lost goes everywhere. C2, C3.

@@ -20,7 +20,7 @@ pub(crate) fn reconcile(left: &Object, right: &Object) -> Object {
     let mut merged = merge(left, right);
     let has_markers = merged.ctx.has_retry_markers();
     let is_leftover = |entry: &Entry, side: &Object, other: &Object| {
-        side.has_removed_origin(entry) || has_markers && side.has_replaced(entry, other)
+        side.has_removed_origin(entry) || has_markers && side.outdates(entry, other)
     };
     merged
         .entries

@@ -13,16 +13,17 @@
 //! A marker is flagged only by a delete, by the consensus log, or by a write whose context names
 //! the request. If every write did, two requests applied in opposite orders on two replicas would
 //! remove each other and leave nothing. But an object with a marker and no value of that name has
-//! replaced the request too. Such an object drops the attempts that rank below one of its values,
-//! or that cannot have replaced any of them. Of two requests that may have replaced each other, the
-//! higher one stays. The scheme is original to Peerage.
+//! replaced the request too. It drops another attempt if each of its own values *follows* that
+//! attempt: the attempt's side has not replaced the value, and the value ranks higher or was never
+//! retried. Requests that have replaced each other stay as siblings. `partition/retry_model.rs`
+//! checks this rule. The scheme is original to Peerage.
 //!
 //! Retry markers do not cover these cases:
 //!
 //! * A plain overwrite that was itself retried, or did not know of the retry, may not remove an
 //!   attempt with a later timestamp than its own. That takes a wrong clock or a paused replica.
-//! * A key holds a limited number of markers. The first attempt of any further retry **can outlive
-//!   a delete**.
+//! * A key holds a limited number of markers. Below `quorum`, the first attempt of a further retry
+//!   **can outlive a delete** (`dedup/marker_limit.rs`).
 //! * So can a write that had no acknowledged attempt before the delete began, or that the client
 //!   resent without an id or under a new one. These cannot be told from concurrent writes.
 //! * A DELETE with a context flags the markers that its leader holds and those that the context
@@ -33,8 +34,8 @@
 //! in time, and is refused while one is down.
 
 use super::{Actor, ActorExt, Dot, Dots, EXPIRY_TAG, Entry, Object, VersionVector};
+use crate::bounds::Bound;
 use crate::hash::fold;
-use crate::limits::RETRY_MARKERS_MAX;
 use crate::planted::{ExtraBug, planted};
 
 /// Sequence numbers that no real actor will ever reach.
@@ -129,9 +130,18 @@ impl VersionVector {
 
     /// Adds a retry marker for `name`, unless the marker limit is reached.
     pub fn add_retry_marker(&mut self, name: Actor) {
-        if self.retry_markers().count() < RETRY_MARKERS_MAX {
+        if self.has_room_for_marker() {
             self.raise(name, RETRIED);
         }
+    }
+
+    /// Adds a retry marker for a request that is known to have two attempts, even at the limit.
+    pub(crate) fn mark_duplicate(&mut self, name: Actor) {
+        self.raise(name, RETRIED);
+    }
+
+    pub(crate) fn has_room_for_marker(&self) -> bool {
+        self.retry_markers().count() < Bound::RetryMarkers.count()
     }
 
     #[doc(hidden)]
@@ -167,57 +177,48 @@ impl VersionVector {
 }
 
 impl Object {
-    /// Whether this object has replaced the request of `attempt`, which is a sibling of `other`.
-    pub(crate) fn has_replaced(&self, attempt: &Entry, other: &Self) -> bool {
+    /// Whether `attempt`, a sibling of `other`, is left over from a request that this object has
+    /// replaced.
+    pub(crate) fn outdates(&self, attempt: &Entry, other: &Self) -> bool {
+        if planted(ExtraBug::FirstAttemptSurvives) {
+            return false;
+        }
+        // The log and a change of expiry keep the timestamp of what they replace.
+        let is_derived = |value: &Entry| {
+            (value.dot.actor.is_log() || value.rid == renamed(attempt.rid))
+                && !other.supersedes(value.dot)
+        };
+        // A stand-in (`Object::of_event`) has no timestamp and no name, so it may be any attempt.
+        let is_only_attempt =
+            |value: &Entry| value.hlc.0 != 0 && !self.ctx.marks(value) && !other.ctx.marks(value);
+        let follows = |value: &Entry| {
+            !other.supersedes(value.dot)
+                && !other.has_replaced(value, self)
+                && (value.rank() > attempt.rank()
+                    || self.ctx.marks(attempt) && is_only_attempt(value))
+        };
+        self.has_replaced(attempt, other)
+            && (self.entries.iter().any(is_derived) || self.entries.iter().all(follows))
+    }
+
+    /// Whether this object has held an attempt of the same retried request as `attempt`, and holds
+    /// none now. Its own marker shows that, or a dot among the siblings of `other`.
+    fn has_replaced(&self, attempt: &Entry, other: &Self) -> bool {
         let Some(name) = attempt.name().filter(|_| !attempt.dot.actor.is_log()) else {
             return false;
         };
         // A read through the log clears the values that its leader has, which changes their names.
-        let is_attempt = |sibling: &&Entry| {
-            !sibling.dot.actor.is_log()
-                && (sibling.rid == attempt.rid || sibling.name() == Some(name))
+        let may_be_attempt = |value: &Entry| {
+            !value.dot.actor.is_log() && (value.rid == attempt.rid || value.name() == Some(name))
         };
         // A client may have used the id again, for another value.
-        let has_same_value =
-            |sibling: &&Entry| sibling.name() == Some(name) || sibling.payload.is_empty();
-        let knew_it = self.ctx.get(name) != 0
-            || other.ctx.get(name) != 0
-                && other
-                    .entries
-                    .iter()
-                    .filter(is_attempt)
-                    .filter(has_same_value)
-                    .any(|sibling| self.supersedes(sibling.dot));
-        // Two replicas may have applied `attempt` and a lower request in opposite orders. A higher
-        // value here may then be concurrent, so its rank does not show that it replaced `attempt`.
-        let is_retried = |sibling: &Entry| self.ctx.marks(sibling) || other.ctx.marks(sibling);
-        // A retry may also have replaced the successor of its first attempt.
-        let is_overwritten =
-            |sibling: &Entry| other.ctx.get(name) != 0 && other.supersedes(sibling.dot);
-        let may_be_mutual = |sibling: &Entry| {
-            sibling.rank() < attempt.rank() && (is_retried(sibling) || is_overwritten(sibling))
+        let was_held = |value: &Entry| {
+            may_be_attempt(value)
+                && (value.name() == Some(name) || value.payload.is_empty())
+                && self.supersedes(value.dot)
         };
-        let is_successor = |sibling: &Entry| {
-            sibling.rank() > attempt.rank() && !self.entries.iter().any(may_be_mutual)
-                || !other.supersedes(sibling.dot)
-                    && (sibling.dot.actor.is_log() || sibling.rid == renamed(attempt.rid))
-        };
-        // A paused node dates its attempt too late. Rank matters only if the attempt may have
-        // replaced one of this object's values. A stand-in (`Object::of_event`) has no timestamp
-        // and no name, and may be the attempt.
-        let is_untouched = |sibling: &Entry| {
-            sibling.hlc.0 != 0 && !other.supersedes(sibling.dot) && !is_retried(sibling)
-        };
-        let is_one_sided = || self.ctx.get(name) != 0 && self.entries.iter().all(is_untouched);
-        if planted(ExtraBug::FirstAttemptSurvives) {
-            return false;
-        }
-        knew_it
-            && !self
-                .entries
-                .iter()
-                .any(|sibling| sibling.dot == attempt.dot || is_attempt(&sibling))
-            && (self.entries.is_empty() || self.entries.iter().any(is_successor) || is_one_sided())
+        (self.ctx.get(name) != 0 || other.ctx.get(name) != 0 && other.entries.iter().any(was_held))
+            && !self.entries.iter().any(|value| value.dot == attempt.dot || may_be_attempt(value))
     }
 
     /// The fingerprint that a sibling gets with a new expiry. The fingerprint changes if the
@@ -267,6 +268,7 @@ mod tests {
 
     use super::*;
     use crate::causality::{merge, put, reconcile};
+    use crate::limits::RETRY_MARKERS_MAX;
     use crate::time::Hlc;
 
     /// `held` after `leader` has overwritten it with a retry of the request `rid`.
@@ -301,7 +303,7 @@ mod tests {
         let one = reconcile(&one, &retried(&Object::default(), n3, 9, "concurrent"));
         for merged in [reconcile(&one, &other), reconcile(&other, &one)] {
             let values: Vec<_> = merged.entries.iter().map(|it| &it.payload).collect();
-            assert_eq!(values, ["b", "concurrent"]);
+            assert_eq!(values, ["c", "b", "concurrent"]);
         }
     }
 

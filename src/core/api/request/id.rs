@@ -11,7 +11,8 @@
 //! same fingerprint, so reads return them as one value, and a write that sees both leaves one. The
 //! replica first asks the others about the id if the request deletes without a context, changes an
 //! expiry, or has an id over a second old. This stops an attempt that was stuck in a paused node
-//! from undoing later writes. It does not ask for a batch, or at level `one`.
+//! from undoing later writes. It does not ask at level `one`. An id that is older than the
+//! replicas remember has an unknown outcome.
 //!
 //! `BULK_SET`, MSET and a multi-key `DEL` use one id for all their keys.
 //!
@@ -28,7 +29,7 @@
 //!
 //! If the client gives no id, the node makes one, and returns it only if the outcome is unknown.
 //! Such an id is remembered for at most `FORWARDED_DEDUP_MS`. After that a retry is recognised only
-//! while the first attempt's value still exists.
+//! while the first attempt's value still exists, and is unknown otherwise.
 
 use std::fmt;
 
@@ -93,6 +94,11 @@ impl RequestId {
         let time = (self.0 >> 80 & 0xffff_ffff) << 12 | self.0 >> 64 & 0xfff;
         let is_of_node = self.0 & OF_NODE == OF_NODE && self.is_version(OF_OWNER);
         is_of_node.then(|| u64::try_from(time).expect("44 bits of 128 fit 64"))
+    }
+
+    /// The creation time by the clock of whoever made the id, if it has one.
+    pub(crate) fn created_ms(self) -> Option<u64> {
+        self.unix_ms().or_else(|| self.unix_ms_of_node())
     }
 
     /// Parses 32 hexadecimal digits, not all zero, with or without UUID hyphens.

@@ -15,12 +15,12 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 
-use super::results::created_ms;
 use super::unchanged::replies::with_values;
 use crate::api::RequestId;
+use crate::bounds::Bound;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
-use crate::limits::{LOG_RECENT_BYTES_MAX, LOG_RECENT_MS};
+use crate::limits::LOG_RECENT_BYTES_MAX;
 use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::time::{Hlc, Mono};
@@ -82,14 +82,14 @@ impl RecentResults {
         self.last = Some(*id);
         if let Some(payload) = payload {
             self.bytes += OVERHEAD_BYTES + payload.len();
-            let expiry = now.plus_ms(LOG_RECENT_MS);
+            let expiry = now.plus_ms(Bound::LogRecentMs.get());
             self.entries.push_back(CachedReplies { payload, newest_ms: window.newest_ms, expiry });
         }
     }
 
     /// The encoded reply to a request, if an entry has it.
     pub(super) fn find(&self, id: RequestId) -> Option<Bytes> {
-        let created_ms = created_ms(id)?;
+        let created_ms = id.created_ms()?;
         let entries = self.entries.iter().rev().take_while(|cached| cached.newest_ms >= created_ms);
         let decoded =
             entries.filter_map(|entry| postcard::from_bytes::<(u64, Replies)>(&entry.payload).ok());

@@ -4,7 +4,8 @@
 //! are decided together with their writes, and they reach a rebuilt or new replica as all data
 //! does. Records are numbered, and the head of each entry says which numbers exist. The leader
 //! deletes the oldest ones through the log, and records how new the ids in them were: a retry of an
-//! id that may have been dropped is answered as unknown.
+//! id that may have been dropped is answered as unknown. So is a late first attempt, whose retry
+//! may have overtaken it.
 //!
 //! The id of a coordinator whose clock is far ahead does not count as the newest one, or every
 //! retry would be unknown until that time has come. Its result is a record. A corrupt record may
@@ -29,16 +30,18 @@ use super::commands::{self, Workspace};
 use super::env::Env;
 use super::recent::{self, RecentResults};
 use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
+use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{Fingerprint, Key, Token, fold};
 use crate::legacy;
-use crate::limits::{LOG_RESULT_MS_MIN, REQUEST_MEMORY_MS, TIMEOUT_MS_MAX};
+use crate::limits::{LOG_RESULT_MS_MIN, TIMEOUT_MS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Head, Job, Task, Window};
 use crate::shard::protocol::steps::RequestName;
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
+use crate::shard::replica::clocks::Lateness;
 use crate::time::{Mono, Now};
 
 /// The memory that a result takes besides its reply, in bytes.
@@ -93,6 +96,8 @@ pub(super) struct ResultCache {
     recent_gap: Option<Mono>,
     /// A window and its corrected `forgotten_ms`, until an entry stores that or deletes a record.
     correction: Option<(Window, u64)>,
+    /// The clocks when the cache was last brought up to date.
+    lateness: Lateness,
 }
 
 #[derive(Debug)]
@@ -130,6 +135,7 @@ impl ResultCache {
         if self.actor != head.last.actor || self.next_number() < window.oldest {
             *self = Self { actor: head.last.actor, first: window.oldest, ..Self::default() };
         }
+        self.lateness = env.cx.clocks.lateness(env.cx.now);
         self.recent_gap.take_if(|since| env.now().ms_since(*since) > RETRY_MS_MAX);
         while self.first < window.oldest {
             let cached = self.records.pop_front().expect("the cache reaches the oldest record");
@@ -201,7 +207,7 @@ impl ResultCache {
         for cached in self.records.iter().take(EVICTIONS_MAX) {
             let age_ms = env.now().ms_since(cached.since);
             let is_crowded = bytes > share && age_ms >= LOG_RESULT_MS_MIN;
-            if age_ms < REQUEST_MEMORY_MS && !is_crowded && bytes <= bytes_max {
+            if age_ms < Bound::LogResultMs.get() && !is_crowded && bytes <= bytes_max {
                 break;
             }
             let may_be_retried = age_ms <= RETRY_MS_MAX;
@@ -211,18 +217,19 @@ impl ResultCache {
             }
             let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
             let times = cached.result_keys.iter().filter_map(|&(id, _)| {
-                created_ms(id).filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
+                id.created_ms().filter(|&ms| ms <= latest_ms || may_be_retried && !id.is_given())
             });
             let times = times.chain([self.gap_ms]);
             window.forgotten_ms = times.fold(window.forgotten_ms, u64::max);
             write_record(workspace, &self.key(env, window.oldest), None);
+            sometimes!("a log dropped a stored result");
             window.oldest += 1;
             bytes -= cached.bytes;
         }
         if !fresh.is_empty() {
             let ids = fresh.keys().map(|(id, _)| *id);
             let ids = ids.filter(|&id| !is_ahead(id, env.cx.now.unix_ms, ID_LEAD_MS_MAX));
-            let times = ids.filter_map(created_ms);
+            let times = ids.filter_map(RequestId::created_ms);
             window.newest_ms = times.fold(window.newest_ms, u64::max);
             write_record(workspace, &self.key(env, window.next), Some(encode(fresh)));
             window.next += 1;
@@ -307,7 +314,13 @@ impl<'a> RoundResults<'a> {
             let reused = || Reply::Fault(Fault::RequestIdReused { request_id: id });
             return Some(if is_same { decode(&other.reply, id) } else { reused() });
         }
-        if job.is_retry { self.unrecorded_reply(id) } else { None }
+        if job.is_retry || self.may_be_overtaken(id) { self.unrecorded_reply(id) } else { None }
+    }
+
+    /// Whether a first attempt is so late that the record of its retry may have been deleted.
+    pub(super) fn may_be_overtaken(&self, id: RequestId) -> bool {
+        id.created_ms() <= Some(self.cache.forgotten_ms(&self.head.window))
+            && self.cache.lateness.is_late(id)
     }
 
     /// The same as [`Self::replay`], for a transaction across partitions with these `keys` here.
@@ -346,6 +359,7 @@ impl<'a> RoundResults<'a> {
             return Some(reply);
         }
         (self.may_have_dropped(id) == Some(true)).then(|| {
+            sometimes!("a request was older than the results of its log");
             let detail = String::from("the results of requests as old as this one were dropped");
             Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
         })
@@ -405,7 +419,7 @@ impl<'a> RoundResults<'a> {
     ) -> (Window, Option<ReplicaItem>) {
         let earlier = self.head.window;
         let mut window = self.cache.write(env, workspace, &self.fresh, earlier);
-        let times = self.carried.iter().filter_map(|(id, _)| created_ms(*id));
+        let times = self.carried.iter().filter_map(|(id, _)| id.created_ms());
         window.newest_ms = times.fold(window.newest_ms, u64::max);
         (window, (!self.carried.is_empty()).then(|| recent::item(earlier.newest_ms, &self.carried)))
     }
@@ -430,7 +444,7 @@ impl<'a> RoundResults<'a> {
         // Half the limit, because the id has aged since its first attempt.
         let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
         let may_be_in_gap = !id.is_given() && self.cache.recent_gap.is_some();
-        let is_old = created_ms(id)? <= recorded.max(in_memory);
+        let is_old = id.created_ms()? <= recorded.max(in_memory);
         Some(is_old || may_be_in_gap || is_uncounted && recorded > 0)
     }
 }
@@ -506,10 +520,6 @@ fn fingerprint(command: &Command) -> u64 {
         fingerprint.add(&encode(command));
     }
     fingerprint.finish()
-}
-
-pub(super) fn created_ms(id: RequestId) -> Option<u64> {
-    id.unix_ms().or_else(|| id.unix_ms_of_node())
 }
 
 #[cfg(test)]

@@ -475,6 +475,11 @@ impl Features {
         if was_checking_rollback && !is_checking_rollback {
             self.anti_entropy.reset_equality();
         }
+        if is_lost || is_new_ring || before.is_none() {
+            for owned in cx.partitions.iter().filter(|owned| owned.is_rebuilding()) {
+                cx.requests.forgotten.on_copy(owned.id(), cx.now.mono);
+            }
+        }
         let newest = cx.requests.recover(cx.now);
         cx.clocks.hybrid.observe(newest, cx.now);
         if is_lost {

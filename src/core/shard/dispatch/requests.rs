@@ -202,7 +202,7 @@ fn lead_forwarded(
     if place.partition != partition {
         return Err(cx.view.fault_of(Nack::NotOwner));
     }
-    lead::coordinate(cx, origin, place, request, Asked::Nothing)
+    lead::coordinate(cx, origin, place, request, Asked::Nothing, None)
 }
 
 /// Refuses a session token from another cluster, whose events do not exist here.

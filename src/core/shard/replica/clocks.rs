@@ -8,6 +8,8 @@
 //! where no majority agrees, as with two members.
 
 use super::write_clock::WriteClock;
+use crate::api::RequestId;
+use crate::bounds::Bound;
 use crate::limits::CLOCK_WARNING_MS;
 use crate::time::{ClockCheck, HlcClock, MedianClock, Now};
 
@@ -27,7 +29,27 @@ pub(crate) struct Clocks {
     unused_us: u64,
 }
 
+/// The times by which the ages of request ids are judged, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Lateness {
+    own_ms: u64,
+    /// For the ids of nodes, so that a member with a slow clock can still forward its writes.
+    slowest_ms: u64,
+}
+
+impl Lateness {
+    /// Whether a write is so old that it may have been retried, even if it is a first attempt.
+    pub(crate) fn is_late(self, id: RequestId) -> bool {
+        let unix_ms = if id.is_given() { self.own_ms } else { self.slowest_ms };
+        id.created_ms().is_some_and(|created_ms| created_ms + Bound::LateWriteMs.get() < unix_ms)
+    }
+}
+
 impl Clocks {
+    pub(crate) fn lateness(&self, now: Now) -> Lateness {
+        Lateness { own_ms: now.unix_ms, slowest_ms: self.write.slowest_unix_ms(now) }
+    }
+
     /// Lets timestamps follow a clock that was set back, unless the clock is now the wrong one.
     pub(crate) fn advance(&mut self, now: Now) {
         if self.hybrid.is_far_ahead(now) && !self.check.is_suspect(now) {

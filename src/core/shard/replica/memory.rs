@@ -117,7 +117,7 @@ mod tests {
     use crate::shard::dispatch::Shard;
     use crate::shard::dispatch::ShardConfig;
     use crate::shard::protocol::stamp::Stamp;
-    use crate::time::Mono;
+    use crate::time::Now;
 
     #[test]
     fn request_ids_are_counted_and_stay_within_their_share() {
@@ -128,7 +128,7 @@ mod tests {
             let (id, dot) = (RequestId(u128::from(seq) << 64), Dot { actor: Actor(1), seq });
             let print = crate::api::SEVERAL_KEYS;
             let stamp = Stamp { id, at_ms: 0, dot, print, existed: false, owed: false };
-            shard.shared.requests.insert(Token(seq), stamp, Mono(0));
+            shard.shared.requests.insert(Token(seq), stamp, Now::default());
         }
         assert_eq!(shard.memory_use().remembered, BUDGET / REQUESTS_SHARE);
     }

@@ -1,6 +1,7 @@
 //! Layer 3: what one replica stores and knows. Nothing here sends a message.
 
 pub(crate) mod clocks;
+mod forgotten;
 pub(crate) mod forwards;
 pub(crate) mod memory;
 pub(crate) mod partition;

@@ -59,6 +59,12 @@ impl WriteClock {
         slowest_ms.filter(is_left_behind).map_or(own, Hlc::from_unix_ms)
     }
 
+    /// The reading of the slowest wall clock, in milliseconds since the Unix epoch.
+    pub(super) fn slowest_unix_ms(&self, now: Now) -> u64 {
+        let read = |origin_ms| (now.mono.0 / 1_000).saturating_add_signed(origin_ms);
+        self.slowest_ms.map_or(u64::MAX, read).min(now.unix_ms)
+    }
+
     /// Follows the wall clocks. Call it at every step.
     pub(crate) fn advance(&mut self, now: Now) {
         let own_us = origin_us(now.unix_ms.saturating_mul(1_000), now.mono);

@@ -86,7 +86,10 @@ impl StepRun<'_, '_, '_, '_> {
     }
 
     fn read(&mut self, step: &Step, wanted: &Wanted) -> Outcome {
-        if let Some(reply) = self.first_result(step, false) {
+        // Only a client can have sent the transaction to another coordinator.
+        let given = step.request.map(|name| name.id).filter(|id| id.is_given());
+        let may_have_run = given.is_some_and(|id| self.results.may_be_overtaken(id));
+        if let Some(reply) = self.first_result(step, may_have_run) {
             return Ok(reply);
         }
         if !self.look_at_keys(step)? {
@@ -146,6 +149,10 @@ impl StepRun<'_, '_, '_, '_> {
             let is_intact = staged.versions == self.workspace.digest_versions(&step.keys);
             sometimes!("a plain write came between a prepare and its lock", !is_intact);
             return Ok(if is_intact { StepReply::Done(Vec::new()) } else { StepReply::Conflict });
+        }
+        // The home keeps the permit of an attempt that has committed.
+        if self.intents.ledger.decisions.iter().any(|decision| decision.id == step.id) {
+            return Ok(StepReply::Conflict);
         }
         // Only the home knows whether a retry has taken effect before.
         let request = step.request.map(|name| RequestName { is_retry: false, ..name });

@@ -183,6 +183,21 @@ fn late_copies_of_the_steps_apply_nothing_again() {
 }
 
 #[test]
+fn a_late_prepare_does_not_recreate_the_intent_that_its_home_has_committed() {
+    let (world, key) = (&mut two_logs(), &counter());
+    let Attempt { id, at_counter: Fetched { permit, log, .. }, .. } = Attempt::read(world, born(1));
+    let home = Home { partition: partition(key), log };
+    let prepare = step(id, key, Action::Prepare { permit, home, part: blind_set("10") });
+    assert!(is_done(&run(world, key, prepare.clone())));
+    let (others, result) = (vec![partition(&home_key())], encode(&Reply::Count(7)));
+    let commit = step(id, key, Action::Commit { permit, part: None, others, result });
+    assert!(is_done(&run(world, key, commit)));
+    assert_eq!(count(&world.call(0, increment())), 11);
+    assert_eq!(run(world, key, prepare), StepReply::Conflict);
+    assert_eq!(count(&world.call(0, increment())), 12);
+}
+
+#[test]
 fn a_command_waits_for_an_intent_in_its_place_while_others_pass() {
     let world = &mut two_logs();
     let attempt = Attempt::read(world, born(1));

@@ -14,7 +14,7 @@ use crate::limits::{
 };
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::shard::protocol::{ReplicaItem, Stamp};
+use crate::shard::protocol::{BATCH_LOG_BUCKET, ReplicaItem, Stamp};
 use crate::shard::replica::{Duty, Partition, Record, WriteIdentity};
 use crate::time::Hlc;
 
@@ -428,7 +428,8 @@ impl Partition {
         write: &Write,
         name: impl Fn() -> Option<Actor>,
     ) {
-        let may_hide = write.attempt == Attempt::Again && write.identity.is_some();
+        let may_hide = write.attempt == Attempt::Again
+            && (write.identity.is_some() || write.key.bucket == BATCH_LOG_BUCKET);
         if planted(Bug::RetryNotNoted) {
             return;
         }

@@ -22,7 +22,8 @@ pub(super) fn late_since(cx: &Context<'_>, id: Option<RequestId>, key: &Key) -> 
 
 /// Whether a refusal is about the refusing node, and not about the batch.
 pub(crate) fn is_sickness(fault: &Fault) -> bool {
-    may_succeed_elsewhere(fault) && !matches!(fault, Fault::RequestIdRefused { .. })
+    may_succeed_elsewhere(fault)
+        && !matches!(fault, Fault::RequestIdRefused { .. } | Fault::OutcomeUnknown { .. })
 }
 
 /// Whether a batch has one possible leader, and can do without it by way of a batch log.

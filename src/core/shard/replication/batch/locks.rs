@@ -30,8 +30,10 @@ use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, 
 use crate::shard::replica::{
     Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
 };
+use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
+use crate::time::Hlc;
 
 /// Maximum lock requests per batch: one for each shard.
 pub(crate) const HOLD_REQUESTS: usize = SHARDS_MAX as usize;
@@ -59,6 +61,7 @@ struct Part {
     address: Address,
     /// Whether these keys belong to a logged batch.
     is_logged: bool,
+    is_replay: bool,
     /// Changes whose keys are not locked yet, the next one last.
     left: Vec<Change>,
     /// Changes whose keys are locked, each with the key's stored object.
@@ -85,7 +88,7 @@ fn apply_change(
             let owned = cx.partitions.owned_mut(partition).expect("it was checked as owned");
             let minted = owned.mint(stored.clone(), write, cx.now.unix_ms);
             if let Some(stamp) = minted.stamp() {
-                cx.requests.insert(key.token, stamp, cx.now.mono);
+                cx.requests.insert(key.token, stamp, cx.now);
             }
             let (record, item) = match minted.effect {
                 WriteEffect::Change(record) => {
@@ -162,6 +165,28 @@ fn check_part(cx: &Context<'_>, work: &HoldWork) -> Result<(), Fault> {
     Ok(())
 }
 
+/// Fails if an earlier attempt of a write may have been forgotten here. A replay must go ahead, so
+/// it takes the date of its id, and hides no write that followed such an attempt.
+fn check_age(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    write: &mut Write,
+    stored: &Object,
+    is_replay: bool,
+) -> Result<(), Fault> {
+    let Some(WriteIdentity { id, .. }) = write.identity else { return Ok(()) };
+    if write.done.is_some() || old_ids::holds_attempt(stored, id, write.value.as_ref()) {
+        return Ok(());
+    }
+    if !is_replay {
+        return old_ids::check(cx, partition, id);
+    }
+    if let Some(created_ms) = id.unix_ms().filter(|_| old_ids::is_too_old(cx, partition, id)) {
+        write.hlc = write.hlc.min(Hlc::from_unix_ms(created_ms + 1));
+    }
+    Ok(())
+}
+
 fn refuse(cx: &mut Context<'_>, part: &Part, fault: Fault) {
     cx.queues.unlock(part.tokens());
     answer_hold(cx, part.address, Some(fault));
@@ -216,6 +241,7 @@ impl BatchLocks {
             return answer_hold(cx, address, Some(fault));
         }
         let is_logged = matches!(&work, HoldWork::Put { kind, .. } if kind.is_owed());
+        let is_replay = matches!(&work, HoldWork::Put { kind: BatchKind::Finish(_), .. });
         let mut left: Vec<Change> = match work {
             HoldWork::Put { rid, given, attempt, kind, items } => items
                 .into_iter()
@@ -249,7 +275,8 @@ impl BatchLocks {
         };
         left.sort_unstable_by(|one, other| other.key().cmp(one.key()));
         let taken = Vec::with_capacity(left.len());
-        let replaced = self.parts.insert(address.batch, Part { address, is_logged, left, taken });
+        let part = Part { address, is_logged, is_replay, left, taken };
+        let replaced = self.parts.insert(address.batch, part);
         assert!(replaced.is_none(), "a batch asks each shard once");
         self.lock_keys(cx, address.batch);
     }
@@ -277,11 +304,12 @@ impl BatchLocks {
                 cx.queues.parked.hold(token);
             }
             let mut change = part.left.pop().expect("the caller has just seen it");
-            if let Change::Put(_, write) = &mut change {
+            if let Change::Put(partition, write) = &mut change {
                 // Another attempt may have been applied, or the id fenced, while this one waited
                 // for locks.
                 write.done = cx.requests.earlier_attempt(token, write.identity);
                 let mut checked = cx.requests.check_identity(token, write.identity);
+                checked = check_age(cx, *partition, write, &stored, part.is_replay).and(checked);
                 if write.keeps_losers && write.done.is_none() && !part.is_logged {
                     let value = write.value.as_ref();
                     checked = checked.and(write.seen.check_siblings(&stored, write.rid, value));
@@ -443,7 +471,6 @@ mod tests {
     use crate::api::{Attempt, Expiry, RequestId};
     use crate::causality::{Actor, Dot, Entry};
     use crate::shard::protocol::stamp::Stamp;
-    use crate::time::Hlc;
 
     /// A duplicate request changes nothing, so values written since its first attempt must survive,
     /// even though it would have replaced them.

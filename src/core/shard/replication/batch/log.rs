@@ -21,12 +21,13 @@ use serde::{Deserialize, Serialize};
 use super::logged::LoggedBatchOp;
 use crate::api::{Consistency, Expiry, Fault, Item, RequestId};
 use crate::causality::Object;
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 use crate::shard::replica::WriteIdentity;
+use crate::shard::replication::dedup::old_ids;
 use crate::shard::view::{Demand, Quorum, ShardView};
 use crate::time::Mono;
 
@@ -154,16 +155,20 @@ impl BatchLog {
     }
 }
 
-/// Refuses a batch log whose id this shard knows from a different request. The check must come
-/// now, because once the log is written its parts must be applied.
-pub(crate) fn check_batch_log(cx: &Context<'_>, value: Option<&Bytes>) -> Result<(), Fault> {
+/// Refuses a batch log whose id this shard knows from a different request, or may have forgotten.
+/// The check must come now, because once the log is written its parts must be applied.
+pub(crate) fn check_batch_log(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    value: Option<&Bytes>,
+) -> Result<(), Fault> {
     let Some(log) = value.and_then(|value| BatchLog::decode(value)) else { return Ok(()) };
     let BatchLog { request_id, items, .. } = log;
     for Item { key, value, .. } in items.iter().filter(|_| request_id.is_given()) {
         cx.requests
             .check_identity(key.token, Some(WriteIdentity::of_part(request_id, key, value)))?;
     }
-    Ok(())
+    old_ids::check(cx, partition, request_id)
 }
 
 /// How long to wait for a batch's coordinator before replaying.

@@ -271,7 +271,9 @@ impl LoggedBatchOp {
         if planted(Bug::BatchLogOfOne) {
             put = Demand::ONE.applied_to(put);
         }
-        let put = Request { request_id: Some(request_id), ..put };
+        // The retry marker lets the delete of this log remove that of an earlier attempt.
+        let attempt = if request_id.is_given() { request.attempt } else { Attempt::First };
+        let put = Request { request_id: Some(request_id), attempt, ..put };
         operation.ask(cx, LOG_REQUEST, place, put);
         cx.wait(id, Some(Box::new(operation)));
         Ok(())

@@ -20,6 +20,7 @@ mod pre_read;
 
 use std::collections::BTreeSet;
 
+use super::dedup::marker_limit;
 use super::holds::LockedReplicas;
 use super::key_events::of_batch_item;
 use super::write::forward::ForwardOp;
@@ -90,6 +91,7 @@ struct Writing {
     /// The distinct replica sets of the keys. The batch needs a quorum of each.
     replica_sets: Vec<ReplicaSet>,
     consistency: Demand,
+    needs_markers: bool,
     /// The items that the other replicas merge. They are kept for replicas that a ring change may
     /// add.
     items: Vec<(PartitionId, ReplicaItem)>,
@@ -306,6 +308,7 @@ fn lead_batch(
     // A request without an id cannot be retried.
     let Request { request_id: given, attempt, .. } = request;
     let consistency = Demand::of_write(&request);
+    let needs_markers = marker_limit::needs_marker(&request);
     let reads = PreReads::of(cx, &request);
     let request_id = given.unwrap_or_else(|| cx.new_request_id());
     let Op::Batch { items, kind } = request.op else { unreachable!("the caller matched a batch") };
@@ -336,6 +339,7 @@ fn lead_batch(
         count,
         replica_sets,
         consistency,
+        needs_markers,
         items,
         locked: LockedReplicas::default(),
         events,
@@ -639,6 +643,10 @@ impl BatchOp {
         let Goal::Write(writing) = &mut self.goal else { unreachable!("a merge is not sent on") };
         if let Some(events) = &mut writing.events {
             *events = events_of(&items);
+        }
+        if writing.needs_markers {
+            let demand = items.iter().find_map(|(_, item)| marker_limit::demand(&item.object));
+            writing.consistency = demand.unwrap_or(writing.consistency);
         }
         writing.replica_sets =
             write_sets(cx.view, writing.consistency, items.iter().map(|(id, _)| *id));

@@ -9,6 +9,9 @@
 //! earlier attempt, which the read then reveals. A leader that is unsure of its timestamps
 //! (`replica/write_clock.rs`) also reads every key, and refuses a batch that needs a majority if a
 //! read fails.
+//!
+//! A late batch with a client's id reads at least its first key. It is left to another leader if a
+//! replica knows that id, or if no majority confirms that it is new.
 
 use super::failover;
 use crate::api::deadline::Deadline;
@@ -16,8 +19,9 @@ use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Reque
 use crate::causality::Actor;
 use crate::hash::Key;
 use crate::planted::{Bug, planted};
-use crate::shard::calls::Context;
+use crate::shard::calls::{BATCH_LEADER_MS, Context};
 use crate::shard::protocol::{CallId, Nack, Origin};
+use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::write::pre_read;
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
 
@@ -41,6 +45,8 @@ pub(super) struct PreReads {
     replica_sets: Vec<ReplicaSet>,
     /// Whether the batch must win over every write that a majority has acknowledged.
     must_win: bool,
+    /// The client's id, if the batch is late and this shard knows no attempt of it.
+    late_id: Option<RequestId>,
 }
 
 impl PreReads {
@@ -67,7 +73,17 @@ impl PreReads {
             .iter()
             .filter(|item| may_be_applied(&item.key) || !is_replay && must_supersede(item));
         let name = |item: &Item| own_id.map(|id| Actor::of_attempts(id.mark(), &item.value));
-        let left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
+        let mut left: Vec<_> = read.map(|item| (item.key.clone(), name(item))).collect();
+        let first = &items.first()?.key;
+        let late_id = request.request_id.filter(|&id| {
+            id.unix_ms().is_some_and(|created_ms| created_ms + BATCH_LEADER_MS <= cx.now.unix_ms)
+                && !is_replay
+                && request.level != Consistency::One
+                && !cx.requests.is_done(first.token, id)
+        });
+        if left.is_empty() && late_id.is_some() {
+            left.push((first.clone(), None));
+        }
         let replica_set = cx.view.place(&left.first()?.0).ok()?.replica_set;
 
         let needs_majority = Quorum::of_write(cx.view, request, &replica_set).ok()?.is_majority();
@@ -86,6 +102,7 @@ impl PreReads {
             consistency,
             replica_sets,
             must_win,
+            late_id,
         };
         (Quorum::new(cx.view, majority, &replica_set).size() > 1).then_some(reads)
     }
@@ -99,7 +116,11 @@ impl PreReads {
         let mut quorums =
             self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
         quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
-        if self.must_win && matches!(refusal, Some(Nack::ClockUncertain | Nack::CorruptRecord)) {
+        if let Some(id) = self.late_id.filter(|_| refusal == Some(Nack::AlreadyApplied)) {
+            return Err(old_ids::unknown(id));
+        }
+        let may_lose = matches!(refusal, Some(Nack::ClockUncertain | Nack::CorruptRecord));
+        if self.must_win && (may_lose || self.late_id.is_some() && refusal.is_some()) {
             return Err(view.unavailable_here("cannot read the keys from a majority yet"));
         }
         Ok(())

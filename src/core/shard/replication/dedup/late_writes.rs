@@ -10,6 +10,7 @@ use super::outcome::OutcomeOp;
 use crate::api::deadline::Deadline;
 use crate::api::size::Size;
 use crate::api::{Fault, Request};
+use crate::bounds::Bound;
 use crate::causality::{NodeId, Object};
 use crate::limits::REPLICA_TIMEOUT_MS;
 use crate::marks::sometimes;
@@ -25,8 +26,8 @@ use crate::shard::replication::write::{
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
 use crate::time::{Hlc, Mono};
 
-/// The age in milliseconds at which a write may also have been sent to another replica. Clients
-/// wait twice as long before retrying, and their clocks may be slightly ahead.
+/// The age in milliseconds at which an answer about earlier attempts is stale. Clients wait twice
+/// as long before retrying.
 pub(crate) const LATE_MS: u32 = 1_000;
 
 /// A late write that is waiting to hear whether another replica has applied it.
@@ -35,6 +36,8 @@ pub(crate) struct LateWrite {
     pub(super) place: KeyPlacement,
     pub(super) request: Box<Request>,
     asked: Mono,
+    /// The timestamp for the write, from before the other replicas were asked.
+    hlc: Hlc,
     deadline: Deadline,
     /// Whether the other replicas are asked to fence the write's id, as the retry of a convergent
     /// write needs.
@@ -77,7 +80,8 @@ pub(crate) fn check_other_replicas(
         && cx.view.joint_replicas(place.partition).is_none()
         && place.replica_set.iter().all(|&node| cx.view.reaches(node))
         && request.request_id.is_some_and(|id| !cx.requests.may_have_forgotten(id));
-    let late = LateWrite { place, request: Box::new(request.clone()), asked, deadline, fences };
+    let (request, hlc) = (Box::new(request.clone()), cx.timestamp());
+    let late = LateWrite { place, request, asked, hlc, deadline, fences };
     OutcomeOp::begin_for_late_write(cx, origin, late);
     Admission::Asking
 }
@@ -108,15 +112,15 @@ pub(crate) fn forward_applied(cx: &mut Context<'_>, routing: Routing, request: B
 
 /// Whether a write is old enough that another replica may have applied it unknown to this one.
 pub(crate) fn may_be_done(cx: &Context<'_>, request: &Request, place: &KeyPlacement) -> bool {
-    let is_late = created_ms(request)
-        .is_some_and(|created_ms| cx.now.unix_ms > created_ms.saturating_add(u64::from(LATE_MS)));
+    let is_late = created_ms(request).is_some_and(|created_ms| {
+        cx.now.unix_ms > created_ms.saturating_add(Bound::LateWriteMs.get())
+    });
     is_late && answers_needed(cx.view, request, place) > 0
 }
 
 /// When a write's request id was made, in Unix milliseconds, if the id tells.
 pub(crate) fn created_ms(request: &Request) -> Option<u64> {
-    let id = tracked_id(request)?;
-    id.unix_ms().or_else(|| id.unix_ms_of_node())
+    tracked_id(request)?.created_ms()
 }
 
 /// How many other replicas must confirm that they have not applied a write: enough to intersect
@@ -165,7 +169,8 @@ impl LateWrite {
         }
         if !is_old && !is_done && answered >= needed {
             sometimes!("a late write was applied after no replica reported it");
-            return pre_read::resume(cx, routing, self.request, Asked::EarlierAttempts);
+            let (asked, hlc) = (Asked::EarlierAttempts, Some(self.hlc));
+            return pre_read::resume_at(cx, routing, self.request, asked, hlc);
         }
         // The write's size has made it late, and the answers wait behind other large values.
         if !is_done

@@ -1,4 +1,6 @@
 //! Request deduplication: a retried write takes effect once, and its outcome can be looked up.
 
 pub(crate) mod late_writes;
+pub(crate) mod marker_limit;
+pub(crate) mod old_ids;
 pub(crate) mod outcome;

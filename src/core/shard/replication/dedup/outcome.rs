@@ -7,6 +7,7 @@
 //! that reaches these replicas later, so the answer is "unknown".
 
 use super::late_writes::LateWrite;
+use super::old_ids;
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, Known, Op, Request, RequestId, Settled};
 use crate::causality::NodeId;
@@ -77,6 +78,10 @@ fn recall(
         }
         Fetch::Corrupt => Recollection::Unsure,
         Fetch::Found(_) if !owned.may(Duty::ServeReads) => Recollection::Unsure,
+        Fetch::Found(_) if !deny && old_ids::is_too_old(cx, partition, id) => {
+            sometimes!("a replica could not confirm that an old write was new");
+            Recollection::Unsure
+        }
         Fetch::Found(_) if !deny => Recollection::Unheard,
         Fetch::Found(_) if cx.requests.is_refused(key.token, id) => Recollection::Denied,
         Fetch::Found(_) => return Some(fence_request(cx, partition, key, id)),
@@ -98,7 +103,7 @@ fn fence_request(
     sometimes!("a replica fenced a request id");
     let refusal = FencedRequest::new(key, id);
     let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-    let old = cx.requests.refuse(refusal.clone(), cx.now.mono);
+    let old = cx.requests.refuse(refusal.clone(), cx.now);
     let mut records = Records::from([Box::new(refusal.record(partition))]);
     records.extend(old.into_iter().map(|old| {
         let home = old.token().partition(partitions);

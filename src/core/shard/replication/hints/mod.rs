@@ -28,6 +28,7 @@ use bytes::{BufMut, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::serve::REPLICATED_BYTES_MAX;
+use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Entry, NodeId, Object, reconcile};
 use crate::cluster::LayoutRingExt;
 use crate::hash::{BucketId, Key, PartitionId};
@@ -55,9 +56,6 @@ const VERSION: u8 = 1;
 /// Maximum coordinator-generated request ids per hint; each is delivered in its own message. The
 /// earliest ones matter most, because a replica that is known to be down gets no more forwards.
 const FORWARDED_IDS_MAX: usize = 16;
-/// The most replaced writes whose dots a hint keeps, and the most request ids of clients. Each
-/// write rewrites the whole hint.
-const RECENT_WRITES_MAX: usize = 32;
 /// Length of a hint key's prefix: the target node id and the bucket.
 const NAME_BYTES: usize = 20;
 /// Delay before a new hint is delivered, in milliseconds. A replica that was merely slow probably
@@ -193,7 +191,10 @@ impl Hint {
         // Anti-entropy sends a request id only to a replica that lacks its dot, so both go.
         let forgotten = self.limit_stamps();
         self.dots.retain(|dot| !newest.contains(dot) && !forgotten.contains(dot));
-        self.dots.drain(..self.dots.len().saturating_sub(RECENT_WRITES_MAX));
+        // Each write rewrites the whole hint, so it must stay short.
+        let excess = self.dots.len().saturating_sub(Bound::HintWrites.count());
+        sometimes!("a hint dropped its oldest writes", excess > 0 || !forgotten.is_empty());
+        self.dots.drain(..excess);
         self.dots.extend(newest);
         self
     }
@@ -203,7 +204,7 @@ impl Hint {
     fn limit_stamps(&mut self) -> BTreeSet<Dot> {
         let is_given = |stamp: &mut Stamp| !WriteIdentity::of_stamp(stamp).is_forwarded();
         let given: Vec<Stamp> = self.stamps.extract_if(.., is_given).collect();
-        let (dropped, kept) = given.split_at(given.len().saturating_sub(RECENT_WRITES_MAX));
+        let (dropped, kept) = given.split_at(given.len().saturating_sub(Bound::HintWrites.count()));
         self.stamps.truncate(FORWARDED_IDS_MAX);
         self.stamps.extend_from_slice(kept);
         dropped.iter().map(|stamp| stamp.dot).collect()

@@ -317,7 +317,7 @@ fn store_requests(
     refusals: Vec<Key>,
 ) {
     let Some(partitions) = cx.view.layout().map(|layout| layout.partitions) else { return };
-    let now = cx.now.mono;
+    let now = cx.now;
     for (token, stamp) in stamps {
         let is_known =
             cx.partitions.owned(id).is_some_and(|owned| owned.clock().contains(stamp.dot));

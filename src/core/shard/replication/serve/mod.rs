@@ -10,6 +10,7 @@ pub(crate) mod survey;
 use sha2::{Digest, Sha256};
 
 use super::batch::log::is_log_of_deletes;
+use super::dedup::old_ids;
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Capability, Cause};
@@ -175,11 +176,11 @@ pub(crate) fn absorb_in_order(
     if let Some(stored) = &mut stored
         && let Some(name) = repeated_request(cx, partition, &item)
     {
-        stored.ctx.add_retry_marker(name);
+        stored.ctx.mark_duplicate(name);
     }
     let is_news = stamp.is_some_and(|stamp| cx.requests.is_news(token, &stamp));
     if let Some(stamp) = stamp.filter(|_| is_news) {
-        cx.requests.insert(token, stamp, cx.now.mono);
+        cx.requests.insert(token, stamp, cx.now);
     }
     let owned = cx.partitions.owned_mut(partition).expect("it was accepted as owned");
     owned.absorb(stored, item, is_news)
@@ -212,6 +213,11 @@ pub(crate) fn on_read(cx: &mut Context<'_>, from: NodeId, message: Message) {
         let (answer, depends_on) = (ReadAnswer::Refused(Nack::AlreadyApplied), owned.newest());
         let message = Message::ReadReply { call, answer, witness: None };
         return cx.send(depends_on, from, message);
+    }
+    // Any other answer would tell the leader that its write is new.
+    if write.is_some_and(|id| old_ids::is_too_old(cx, partition, id)) {
+        let answer = ReadAnswer::Refused(Nack::Expired);
+        return cx.send(Seq(0), from, Message::ReadReply { call, answer, witness: None });
     }
     let is_open = |owned: &Partition| owned.has_open_round(key.token);
     let reports_rounds = write.is_some() && cx.partitions.owned(partition).is_some_and(is_open);

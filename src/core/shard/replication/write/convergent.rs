@@ -30,7 +30,7 @@ use crate::shard::replica::Partition;
 use crate::shard::replication::convergent::chunks::loader::Miss;
 use crate::shard::replication::convergent::chunks::writing::{self, Chunks, Gathered};
 use crate::shard::replication::convergent::draft::{Draft, Leader, mint_parts};
-use crate::shard::replication::dedup::late_writes;
+use crate::shard::replication::dedup::{late_writes, old_ids};
 use crate::shard::replication::key_events::of_convergent;
 use crate::shard::view::{Demand, Routing};
 
@@ -54,6 +54,9 @@ pub(super) fn coordinate(
         } else if !id.is_given() || cx.requests.may_have_forgotten(id) {
             return Err(unsettled(id));
         }
+    }
+    if let Some(id) = request.request_id.filter(|_| is_new) {
+        old_ids::check(cx, place.partition, id)?;
     }
     if is_new
         && matches!(asked, Asked::Nothing | Asked::EarlierAttempts)
@@ -93,7 +96,8 @@ fn commit_with_chunks(
         Err(Miss::Corrupt) => Err(Fault::Damaged { damaged: 1 }),
         Err(Miss::Blocked(token)) => {
             let (request, asked) = (Box::new(request.clone()), Asked::Chunks(gathered));
-            let pre_read = PreRead { origin, wait_ms: request.left_ms, request, place, asked };
+            let wait_ms = request.left_ms;
+            let pre_read = PreRead { origin, request, place, asked, hlc: None, wait_ms };
             cx.park(token, Waiting::Suspended(Box::new(pre_read)));
             Ok(Admission::Asking)
         }
@@ -193,7 +197,7 @@ fn commit(
         (result, minted, key_events)
     };
     if let Some(stamp) = minted.stamp() {
-        cx.requests.insert(write.key.token, stamp, cx.now.mono);
+        cx.requests.insert(write.key.token, stamp, cx.now);
     }
     let count = matches!(write.edit, Edit::Increment(_)).then(|| result.to_string().into());
     let of_chunks = extras.records.iter().filter_map(|record| record.dots.last().copied());

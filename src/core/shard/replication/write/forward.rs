@@ -18,6 +18,7 @@ use crate::shard::calls::{
 };
 use crate::shard::protocol::{BATCH_LOG_BUCKET, Message, Origin, Seq, unavailable};
 use crate::shard::replication::batch;
+use crate::shard::replication::dedup::old_ids;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Mono;
 
@@ -120,7 +121,9 @@ impl ForwardOp {
                 self.leaders.prefer(by.from);
                 self.ask_next(cx)
             }
-            Reply::Fault(ref fault) if fault.outcome() == Outcome::Refused => {
+            Reply::Fault(ref fault)
+                if fault.outcome() == Outcome::Refused || old_ids::is_unknown(fault) =>
+            {
                 if matches!(FaultReason::of(fault), Some(FaultReason::DiskStalled { .. })) {
                     self.stalled.push(by.from);
                 } else if !may_succeed_elsewhere(fault) {
@@ -253,7 +256,12 @@ impl ForwardOp {
     /// with a success if there was one, or else with the last answer.
     fn give_up(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let silent: Vec<_> = self.leaders.waiting().map(|(_, node)| cx.view.name(node)).collect();
-        let answer = self.leaders.take_answers().max_by_key(Reply::has_written);
+        let answer = self.leaders.take_answers().max_by_key(|reply| {
+            (
+                reply.has_written(),
+                matches!(reply, Reply::Fault(fault) if old_ids::is_unknown(fault)),
+            )
+        });
         let reply = if !silent.is_empty() {
             sometimes!("a forwarded write got no answer in time");
             let detail = format!("the coordinator {} did not answer in time", silent.join(", "));

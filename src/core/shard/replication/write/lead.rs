@@ -35,7 +35,9 @@ use crate::shard::replica::{
 };
 use crate::shard::replication::batch::log::{self, check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes::{self, dated, may_be_done};
+use crate::shard::replication::dedup::{marker_limit, old_ids};
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, Routing, plan_at_leader};
+use crate::time::Hlc;
 
 /// A write that this replica may coordinate.
 pub(super) struct Admitted {
@@ -55,8 +57,8 @@ pub(super) struct Admitted {
 
 /// What a write needs from other replicas before it is applied.
 enum Consult {
-    /// Nothing, or nothing more. The object is the result of its pre-read.
-    Nobody(Option<Object>),
+    /// Nothing, or nothing more.
+    Nobody,
     /// Whether another replica has applied an earlier attempt.
     EarlierAttempts,
     /// The other replicas' versions of the key. Their answers also report an earlier attempt.
@@ -64,13 +66,14 @@ enum Consult {
 }
 
 /// Coordinates a write. An error means that nothing was applied. A request that is done has
-/// given up its key and value.
+/// given up its key and value. `asked_at` is the timestamp from before the others were `asked`.
 pub(crate) fn coordinate(
     cx: &mut Context<'_>,
     origin: Origin,
     place: KeyPlacement,
     request: &mut Request,
     asked: Asked,
+    asked_at: Option<Hlc>,
 ) -> Result<Admission, Fault> {
     let Some(mut admitted) = admit(cx, origin, place, request)? else {
         return Ok(Admission::Blocked);
@@ -91,13 +94,7 @@ pub(crate) fn coordinate(
     if let Asked::Unordered(found) = &asked {
         admitted.seen = local_delete::seen(found, cx.now.unix_ms);
     }
-    let (found, reads_first) = match consult(cx, &admitted, request, asked)? {
-        Consult::EarlierAttempts => {
-            return Ok(late_writes::check_other_replicas(cx, origin, place, request));
-        }
-        Consult::Versions => (None, true),
-        Consult::Nobody(found) => (found, false),
-    };
+    let (question, found) = consult(cx, &admitted, request, asked)?;
     let has_read = found.is_some();
     let goes_to_log = |cx: &mut Context<'_>, found: &Object| {
         matches!(request.op, Op::Delete { .. })
@@ -113,8 +110,12 @@ pub(crate) fn coordinate(
     let Some(held) = load(cx, &admitted, request, found)? else {
         return Ok(Admission::Blocked);
     };
-    if reads_first {
-        return pre_read::begin_pre_read(cx, origin, place, request);
+    match check_age(cx, &admitted, request, &held.object, question)? {
+        Consult::EarlierAttempts => {
+            return Ok(late_writes::check_other_replicas(cx, origin, place, request));
+        }
+        Consult::Versions => return pre_read::begin_pre_read(cx, origin, place, request),
+        Consult::Nobody => {}
     }
     if goes_to_log(cx, &held.object) {
         return Ok(Admission::Done);
@@ -136,7 +137,7 @@ pub(crate) fn coordinate(
     {
         return Err(Rejection::WrongType.into());
     }
-    let (goal, write) = prepare(cx, admitted, request, &held.object, has_read);
+    let (goal, write) = prepare(cx, admitted, request, &held.object, has_read, asked_at);
     commit(cx, &request.op, goal, write, held);
     Ok(Admission::Done)
 }
@@ -190,28 +191,47 @@ fn admit(
     Ok(Some(Admitted { origin, place, needed: quorum.size(), seen, identity, done, keeps_losers }))
 }
 
-/// Decides what to ask other replicas, given what they were `asked` already.
+/// Decides what to ask other replicas, given what they were `asked` already. Also returns the
+/// result of a pre-read.
 fn consult(
     cx: &Context<'_>,
     write: &Admitted,
     request: &Request,
     asked: Asked,
-) -> Result<Consult, Fault> {
+) -> Result<(Consult, Option<Object>), Fault> {
     if write.done.is_some() {
-        return Ok(Consult::Nobody(None));
+        return Ok((Consult::Nobody, None));
     }
     let is_late = || write.needed > 1 && may_be_done(cx, request, &write.place);
     let route = (write.origin, &write.place);
     Ok(match asked {
-        Asked::Versions(found) | Asked::Unordered(found) => Consult::Nobody(Some(found)),
+        Asked::Versions(found) | Asked::Unordered(found) => (Consult::Nobody, Some(found)),
         Asked::Nothing if pre_read::needs_pre_read(cx, request, route, write.keeps_losers)? => {
-            Consult::Versions
+            (Consult::Versions, None)
         }
-        Asked::Nothing | Asked::Unanswered if is_late() => Consult::EarlierAttempts,
+        Asked::Nothing | Asked::Unanswered if is_late() => (Consult::EarlierAttempts, None),
         Asked::Nothing | Asked::Unanswered | Asked::EarlierAttempts | Asked::Chunks(_) => {
-            Consult::Nobody(None)
+            (Consult::Nobody, None)
         }
     })
+}
+
+/// Fails if an earlier attempt may have been forgotten here. Returns the `question` that is left,
+/// which is none if the value of such an attempt is still `held`.
+fn check_age(
+    cx: &Context<'_>,
+    write: &Admitted,
+    request: &Request,
+    held: &Object,
+    question: Consult,
+) -> Result<Consult, Fault> {
+    let Some(identity) = write.identity.filter(|_| write.done.is_none()) else {
+        return Ok(question);
+    };
+    if old_ids::holds_attempt(held, identity.id, parts(&request.op).1) && !request.previous {
+        return Ok(Consult::Nobody);
+    }
+    old_ids::check(cx, write.place.partition, identity.id).map(|()| question)
 }
 
 /// The versions that the write meets, including those `found` by a pre-read, and the put that
@@ -224,7 +244,7 @@ fn load(
 ) -> Result<Option<Versions>, Fault> {
     let (key, value, _) = parts(&request.op);
     let log = value.filter(|_| key.bucket == BATCH_LOG_BUCKET);
-    log::check_batch_log(cx, log)?;
+    log::check_batch_log(cx, write.place.partition, log)?;
     let is_deletion = matches!(request.op, Op::Delete { .. })
         && !found.iter().flat_map(|object| &object.entries).any(Entry::is_reset);
     // A pre-read's result is stored with the local values, unless all are being deleted.
@@ -276,6 +296,7 @@ fn prepare(
     request: &mut Request,
     stored: &Object,
     has_read: bool,
+    asked_at: Option<Hlc>,
 ) -> (Goal, Write) {
     let Admitted { origin, place, needed, seen, identity, done, keeps_losers } = admitted;
     let request_id = match request.request_id {
@@ -285,7 +306,7 @@ fn prepare(
         None => cx.new_request_id(),
     };
     let (key, value) = take_parts(&mut request.op);
-    let (mut hlc, expiry) = (cx.timestamp(), request.op.expiry());
+    let (mut hlc, expiry) = (asked_at.unwrap_or_else(|| cx.timestamp()), request.op.expiry());
     let overwrite = if expiry == Expiry::Never { Overwrite::None } else { cx.view.overwrite(&key) };
     // A pre-read would have reported another attempt that was acknowledged.
     if !(has_read && cx.view.orders_writes(&key)) {
@@ -295,7 +316,10 @@ fn prepare(
     let plain = Write::new(key, value, expiry, hlc);
     let write = Write { seen, rid, identity, attempt, done, keeps_losers, overwrite, ..plain };
     let Request { left_ms, previous, context, .. } = *request;
-    let consistency = Demand::of_write(request);
+    let mut consistency = Demand::of_write(request);
+    if marker_limit::needs_marker(request) {
+        consistency = marker_limit::demand(stored).unwrap_or(consistency);
+    }
     (Goal { origin, place, request_id, needed, consistency, left_ms, previous, context }, write)
 }
 

@@ -19,6 +19,7 @@ pub(crate) mod sloppy_quorum;
 
 use bytes::Bytes;
 
+use super::dedup::old_ids;
 use super::holds::{self, LockedReplicas};
 use super::key_events::{self, Intent};
 use crate::api::deadline::Deadline;
@@ -137,7 +138,7 @@ pub(crate) fn begin(
     quorum.check_writable(cx.view, place.partition)?;
     let mut refusal = None;
     if cx.partitions.owned(place.partition).is_some() && cx.view.serves(place.partition) {
-        match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing) {
+        match lead::coordinate(cx, origin, place, &mut request, Asked::Nothing, None) {
             Ok(Admission::Done | Admission::Asking) => return Ok(()),
             Ok(Admission::Blocked) => {
                 cx.park(token, Waiting::Client { ticket, request });
@@ -192,7 +193,7 @@ fn apply(cx: &mut Context<'_>, goal: Goal, write: Write, stored: Object, stored_
     let owned = owned.expect("a leader owns the partition");
     let minted = owned.mint(stored, write, cx.now.unix_ms);
     if let Some(stamp) = minted.stamp() {
-        cx.requests.insert(token, stamp, cx.now.mono);
+        cx.requests.insert(token, stamp, cx.now);
     }
     let key_events =
         intent.map(|intent| intent.events(&minted, cx.now.unix_ms)).unwrap_or_default();
@@ -552,5 +553,5 @@ pub(crate) fn may_succeed_elsewhere(fault: &Fault) -> bool {
             | Fault::Damaged { .. }
             | Fault::RequestIdRefused { .. }
             | Fault::ShuttingDown
-    )
+    ) || old_ids::is_unknown(fault)
 }

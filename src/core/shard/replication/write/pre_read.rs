@@ -38,7 +38,7 @@ use crate::shard::replication::convergent::chunks::writing::Gathered;
 use crate::shard::replication::dedup::late_writes::{self, LATE_MS, may_be_delayed};
 use crate::shard::replication::{read, serve};
 use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, ShardView};
-use crate::time::Mono;
+use crate::time::{Hlc, Mono};
 
 /// The queries that a write's leader has already made to other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +71,8 @@ pub(crate) struct PendingWrite {
     name: Option<Actor>,
     /// The replicas that have applied an attempt of that item.
     applied_by: Vec<NodeId>,
+    /// The timestamp for a write that may have other attempts, from before the read.
+    hlc: Option<Hlc>,
 }
 
 /// Who waits for a pre-read.
@@ -87,6 +89,7 @@ pub(crate) struct PreRead {
     pub(crate) request: Box<Request>,
     pub(super) place: KeyPlacement,
     pub(super) asked: Asked,
+    pub(super) hlc: Option<Hlc>,
     /// How long the write may wait, in milliseconds. After that the other replicas' answers are
     /// stale.
     pub(super) wait_ms: u32,
@@ -98,9 +101,9 @@ impl Suspended for PreRead {
     }
 
     fn resume(self: Box<Self>, cx: &mut Context<'_>, left_ms: u32) {
-        let Self { origin, mut request, place, asked, wait_ms } = *self;
+        let Self { origin, mut request, place, asked, hlc, wait_ms } = *self;
         request.left_ms -= wait_ms - left_ms;
-        resume_within(cx, Routing { origin, place }, request, asked, left_ms);
+        resume_within(cx, Routing { origin, place }, request, asked, hlc, left_ms);
     }
 
     fn refuse(self: Box<Self>, cx: &mut Context<'_>, why: Nack) {
@@ -192,6 +195,7 @@ pub(super) fn begin_pre_read(
         let may_fail = is_best_effort(request, pending_write.is_convergent);
         let left_ms =
             if may_fail { pre_read_ms(cx.view, request, &place)? } else { request.left_ms };
+        pending_write.hlc = request.request_id.map(|_| cx.timestamp());
         pending_write.spare_ms = request.left_ms - left_ms;
         let get = if pending_write.is_convergent {
             request.clone()
@@ -245,8 +249,20 @@ pub(crate) fn needs_majority(
 
 /// Resumes a write after the other replicas have answered.
 pub(crate) fn resume(cx: &mut Context<'_>, routing: Routing, request: Box<Request>, asked: Asked) {
+    resume_at(cx, routing, request, asked, None);
+}
+
+/// Like `resume`, with a timestamp from before the question. The answers show only that no other
+/// attempt had been acknowledged then, so a later timestamp could hide the successor of one.
+pub(crate) fn resume_at(
+    cx: &mut Context<'_>,
+    routing: Routing,
+    request: Box<Request>,
+    asked: Asked,
+    hlc: Option<Hlc>,
+) {
     let wait_ms = request.left_ms.min(LATE_MS);
-    resume_within(cx, routing, request, asked, wait_ms);
+    resume_within(cx, routing, request, asked, hlc, wait_ms);
 }
 
 /// Like `resume`, for a write that may wait up to `wait_ms` for its record.
@@ -255,6 +271,7 @@ fn resume_within(
     Routing { origin, place }: Routing,
     mut request: Box<Request>,
     asked: Asked,
+    hlc: Option<Hlc>,
     wait_ms: u32,
 ) {
     let token = request.op.key().expect("the request has a key").token;
@@ -267,7 +284,7 @@ fn resume_within(
         // The client has timed out and may have retried at another replica.
         Err(Fault::TimedOut)
     } else {
-        lead::coordinate(cx, origin, place, &mut request, asked.clone())
+        lead::coordinate(cx, origin, place, &mut request, asked.clone(), hlc)
     };
     if holds_key && !matches!(admission, Ok(Admission::Asking)) {
         cx.queues.unblock_clients(origin, token);
@@ -275,7 +292,7 @@ fn resume_within(
     match admission {
         Ok(Admission::Done | Admission::Asking) => {}
         Ok(Admission::Blocked) => {
-            let pre_read = PreRead { origin, request, place, asked, wait_ms };
+            let pre_read = PreRead { origin, request, place, asked, hlc, wait_ms };
             cx.park(token, Waiting::Suspended(Box::new(pre_read)));
         }
         Err(fault) if matches!(asked, Asked::Unordered(_)) => {
@@ -337,6 +354,7 @@ impl PendingWrite {
             is_convergent,
             name: None,
             applied_by: Vec::new(),
+            hlc: None,
         }
     }
 
@@ -370,7 +388,7 @@ impl PendingWrite {
     /// leader writes nothing new.
     pub(crate) fn mark(&self, from: NodeId, object: &mut Object) {
         if let Some(name) = self.name.filter(|_| self.applied_by.contains(&from)) {
-            object.ctx.add_retry_marker(name);
+            object.ctx.mark_duplicate(name);
         }
     }
 
@@ -402,8 +420,9 @@ impl PendingWrite {
         if self.owner == PreReadOwner::Batch {
             return self.notify_batch(cx, routing, Ok(found));
         }
+        let hlc = self.hlc;
         let request = self.resume(cx.now.mono, deadline);
-        resume(cx, routing, request, Asked::Versions(found));
+        resume_at(cx, routing, request, Asked::Versions(found), hlc);
     }
 
     /// Too few replicas answered, for this reason.
@@ -417,7 +436,8 @@ impl PendingWrite {
         let may_lose = matches!(fault, Fault::Unavailable { .. } | Fault::Damaged { .. })
             && self.request.op.key().is_some_and(|key| cx.is_timestamp_uncertain(key));
         if self.owner == PreReadOwner::Batch {
-            return self.notify_batch(cx, routing, Err(may_lose.then_some(Nack::ClockUncertain)));
+            let why = if may_lose { Nack::ClockUncertain } else { Nack::Expired };
+            return self.notify_batch(cx, routing, Err(why));
         }
         let token = self.token();
         let replica_set = &routing.place.replica_set;
@@ -439,7 +459,7 @@ impl PendingWrite {
     /// later writes.
     pub(crate) fn on_done(self, cx: &mut Context<'_>, routing: Routing, deadline: Deadline) {
         if self.owner == PreReadOwner::Batch {
-            return self.notify_batch(cx, routing, Err(None));
+            return self.notify_batch(cx, routing, Err(Nack::AlreadyApplied));
         }
         let token = self.token();
         let request = self.resume(cx.now.mono, deadline);
@@ -451,18 +471,17 @@ impl PendingWrite {
     }
 
     /// Acknowledges the read to its batch, once this node's replica has merged what was `found`.
-    /// Without an object, a refusal says that the timestamp of the batch may be too early.
     fn notify_batch(
         self,
         cx: &mut Context<'_>,
         Routing { origin, place }: Routing,
-        found: Result<Object, Option<Nack>>,
+        found: Result<Object, Nack>,
     ) {
         let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {
             unreachable!("a batch reads on behalf of its own operation");
         };
         let message = match found {
-            Err(refusal) => Message::ReplicateAck { call, refusal },
+            Err(why) => Message::ReplicateAck { call, refusal: Some(why) },
             Ok(object) => {
                 let (left_ms, item) = (self.request.left_ms, ReplicaItem::of_state(key, object));
                 Message::merge(call, place.partition, left_ms, vec![item], Cause::ReadRepair)

@@ -5,6 +5,7 @@ mod contexts;
 mod expire;
 mod intents;
 mod logged;
+mod old_ids;
 mod open_votes;
 mod overwrite;
 mod previous;

@@ -12,8 +12,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::buffer::CopyEntry;
 use crate::api::RequestId;
+use crate::bounds::Bound;
 use crate::hash::{PartitionId, Token};
-use crate::limits::{REQUEST_MEMORY_MS, REQUESTS_REMEMBERED};
+use crate::limits::REQUESTS_REMEMBERED;
 use crate::marks::sometimes;
 use crate::shard::Stamp;
 use crate::store::format::codec::{Reader, put_dot};
@@ -60,7 +61,7 @@ impl Ages {
             return Vec::new();
         }
         self.samples.push_back((now, next_lsn));
-        let is_expired = |samples: Mono| samples.plus_ms(REQUEST_MEMORY_MS) <= now;
+        let is_expired = |samples: Mono| samples.plus_ms(Bound::RequestIdMs.get()) <= now;
         while let Some((_, lsn)) = self.samples.pop_front_if(|(samples, _)| is_expired(*samples)) {
             self.forgotten_lsn = lsn;
         }
@@ -158,6 +159,7 @@ pub(in crate::store) fn decode_stamped(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::REQUEST_MEMORY_MS;
 
     #[test]
     fn a_record_is_old_once_it_is_outside_the_deduplication_window() {

@@ -1,0 +1,104 @@
+//! How old a request id must be for a replica to have applied and forgotten it.
+//!
+//! A replica keeps the newest date among the ids that it has dropped. An unknown id with a later
+//! date was never applied here. Any other may have been, so the replica does not lead its write,
+//! and does not confirm to another leader that the write is new.
+//!
+//! An id that is still dated in the future when it is dropped does not count, or one wrong clock
+//! would stop every other client. Such an id is as unprotected as one without a date.
+
+use std::collections::BTreeMap;
+
+use crate::api::RequestId;
+use crate::hash::PartitionId;
+use crate::time::{Mono, Now};
+
+/// How far a date may lead the clock and still count, in milliseconds.
+const LEAD_MS_MAX: u64 = 1_000;
+
+/// The dates up to which request ids may be missing from a shard's table.
+#[derive(Debug, Default)]
+pub(crate) struct ForgottenIds {
+    pub(super) of_clients: NewestDate,
+    /// Kept apart, because the ids that nodes make are dropped much sooner.
+    pub(super) of_nodes: NewestDate,
+    /// When partitions began to be copied from other replicas. What those had dropped is unknown.
+    copied: BTreeMap<PartitionId, Mono>,
+}
+
+/// In milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NewestDate(Option<u64>);
+
+impl ForgottenIds {
+    /// Records that an id was dropped.
+    pub(super) fn add(&mut self, id: RequestId, unix_ms: u64) {
+        if let Some(created_ms) = id.unix_ms_of_node() {
+            self.of_nodes.raise(created_ms, unix_ms);
+        } else if let Some(created_ms) = id.unix_ms() {
+            self.of_clients.raise(created_ms, unix_ms);
+        }
+    }
+
+    /// Records that a partition is being copied from other replicas.
+    pub(crate) fn on_copy(&mut self, partition: PartitionId, now: Mono) {
+        self.copied.insert(partition, now);
+    }
+
+    /// Whether an id is no newer than one that was dropped.
+    pub(crate) fn covers(&self, id: RequestId, unix_ms: u64) -> bool {
+        let newest = if id.is_given() { self.of_clients } else { self.of_nodes };
+        id.created_ms().is_some_and(|created_ms| Some(created_ms) <= newest.get(unix_ms))
+    }
+
+    /// Whether an id is older than this replica's copy of a partition.
+    pub(crate) fn predates_copy(&self, id: RequestId, partition: PartitionId, now: Now) -> bool {
+        id.created_ms()
+            .zip(self.copied.get(&partition))
+            .is_some_and(|(created_ms, &since)| created_ms + now.mono.ms_since(since) < now.unix_ms)
+    }
+}
+
+impl NewestDate {
+    pub(super) fn raise(&mut self, date_ms: u64, unix_ms: u64) {
+        if !is_ahead(date_ms, unix_ms) {
+            self.0 = self.get(unix_ms).max(Some(date_ms));
+        }
+    }
+
+    /// After the clock was set back, the date covers all ids but the current ones.
+    fn get(self, unix_ms: u64) -> Option<u64> {
+        let date_ms = self.0?;
+        Some(if is_ahead(date_ms, unix_ms) { unix_ms.saturating_sub(LEAD_MS_MAX) } else { date_ms })
+    }
+}
+
+fn is_ahead(date_ms: u64, unix_ms: u64) -> bool {
+    date_ms > unix_ms.saturating_add(LEAD_MS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_ids_of_the_same_kind_and_no_later_date_are_covered() {
+        let mut forgotten = ForgottenIds::default();
+        forgotten.add(RequestId::of_time(5_000, 1), 9_000);
+        assert!(forgotten.covers(RequestId::of_time(5_000, 2), 9_000));
+        for id in [RequestId::of_time(5_001, 1), RequestId::of_node(5_000, 1), RequestId(7)] {
+            assert!(!forgotten.covers(id, 9_000), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_make_current_ids_look_forgotten() {
+        for own_clock_ms in [9_000, 900_000] {
+            let mut forgotten = ForgottenIds::default();
+            forgotten.add(RequestId::of_time(5_000, 1), 9_000);
+            forgotten.add(RequestId::of_time(800_000, 1), own_clock_ms);
+            assert!(forgotten.covers(RequestId::of_time(5_000, 1), 9_000));
+            assert!(!forgotten.covers(RequestId::of_time(9_000, 1), 9_000));
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Writes whose request ids are older than a replica's memory (`replica/forgotten.rs`).
+//!
+//! Such a write may have been applied and overwritten. Another replica may still remember it, so
+//! the write is forwarded, and its outcome is unknown if none does. A first attempt is no
+//! exception, because it may have waited in a paused node while its retry was acknowledged.
+//!
+//! The replay of a logged batch is applied at any age, or the batch would stay half written.
+
+use crate::api::{Fault, RequestId};
+use crate::causality::Object;
+use crate::hash::PartitionId;
+use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
+use crate::shard::calls::Context;
+use crate::time::Now;
+
+/// Coordinators recognise this text, so it is part of the peer protocol.
+const DETAIL: &str = "this attempt was not applied, but its request id is too old to rule out an \
+    earlier one (if the id is new, the client's clock is behind)";
+
+/// Whether this replica may have applied a write under an id that it does not know.
+pub(crate) fn is_too_old(cx: &Context<'_>, partition: PartitionId, id: RequestId) -> bool {
+    if planted(ExtraBug::ForgottenIdIsNew) {
+        return false;
+    }
+    // Within a coordinator's failover, retry markers tell the attempts apart.
+    if !id.is_given() && !cx.clocks.lateness(cx.now).is_late(id) {
+        return false;
+    }
+    let now = Now { unix_ms: cx.now.unix_ms.min(cx.clocks.median.unix_ms(cx.now)), ..cx.now };
+    let forgotten = &cx.requests.forgotten;
+    forgotten.covers(id, now.unix_ms)
+        || forgotten.predates_copy(id, partition, now) && cx.clocks.lateness(now).is_late(id)
+}
+
+/// Fails if this replica must not lead a write whose id it does not know.
+pub(crate) fn check(cx: &Context<'_>, partition: PartitionId, id: RequestId) -> Result<(), Fault> {
+    if !is_too_old(cx, partition, id) {
+        return Ok(());
+    }
+    sometimes!("a client's request id was too old to lead its write", id.is_given());
+    sometimes!("a node's request id was too old to lead its write", !id.is_given());
+    Err(unknown(id))
+}
+
+/// Whether a key still holds this value from this request, so that a retry writes nothing.
+pub(crate) fn holds_attempt(held: &Object, id: RequestId, value: Option<&bytes::Bytes>) -> bool {
+    held.entries.iter().any(|entry| entry.rid == id.mark() && Some(&entry.payload) == value)
+}
+
+/// The reply of a replica that has applied nothing, and cannot rule out an earlier attempt.
+pub(crate) fn unknown(request_id: RequestId) -> Fault {
+    Fault::OutcomeUnknown { request_id, detail: String::from(DETAIL) }
+}
+
+/// Whether a fault is that reply.
+pub(crate) fn is_unknown(fault: &Fault) -> bool {
+    matches!(fault, Fault::OutcomeUnknown { detail, .. } if detail == DETAIL)
+}
