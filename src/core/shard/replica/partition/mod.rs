@@ -23,6 +23,8 @@ pub(crate) mod owned;
 pub(crate) mod recent;
 mod removals;
 mod retry_markers;
+#[cfg(test)]
+mod retry_model;
 pub(crate) mod schedule;
 pub(crate) mod stability;
 pub(crate) mod stream;
