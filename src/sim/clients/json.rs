@@ -18,7 +18,9 @@ use super::expiry::{expire, ttl};
 use super::io::Io;
 use super::ordered::OrderedClient;
 use super::pace::{self, Pace};
-use super::retries::{Attempts, SentWrite, asks_for_previous, check_doubles, retry_if_delayed};
+use super::retries::{
+    Attempts, LateRetry, SentWrite, asks_for_previous, check_doubles, retry_if_delayed,
+};
 use super::scans::{Query, Replica};
 use super::search::{Found, Searcher};
 use super::sessions::Session;
@@ -67,6 +69,7 @@ pub(crate) struct Client {
     pace: Pace,
     /// The write that is being retried.
     attempts: Option<Attempts>,
+    late_retry: Option<LateRetry>,
     pub(crate) session: Session,
     pub(crate) ordered: OrderedClient,
     /// Set if this is the client that searches.
@@ -123,7 +126,8 @@ pub(crate) enum Kind {
         late: SentWrite,
         fate: Fate,
     },
-    /// A resend of a write after OUTCOME reported that it would never be applied.
+    /// A resend of a write after OUTCOME reported that it would never be applied, or long after
+    /// its acknowledgement.
     Resend(SentWrite),
     /// The final read of a key, which the history is checked against.
     FinalRead {
@@ -482,6 +486,9 @@ impl Client {
     /// Sends whatever follows an attempt: a retry, a question about it, or the next operation.
     fn end_attempt(&mut self, io: &mut Io<'_>, fate: Fate) {
         self.pace.end_attempt(fate == Fate::Acknowledged);
+        if fate == Fate::Acknowledged && self.late_retry.is_none() {
+            self.late_retry = self.attempts.as_ref().and_then(|it| it.late_retry(io.env.now_us));
+        }
         if fate == Fate::Acknowledged && pace::skips_repeats(io.env, self.index) {
             self.attempts.take_if(|attempts| attempts.is_first());
         }
@@ -489,7 +496,9 @@ impl Client {
             Some(attempts) => attempts.retry(io, self.index, fate),
             None => self.ordered.retry(io, self.index, fate),
         };
-        match next.or_else(|| self.attempts.take()?.finish(io, self.index)) {
+        let next = next.or_else(|| self.attempts.take()?.finish(io, self.index));
+        let late = || self.late_retry.take_if(|it| it.is_due(io.env))?.begin(io, self.index);
+        match next.or_else(late) {
             Some(prepared) => self.ask(io, prepared, None),
             None => self.rest(io),
         }

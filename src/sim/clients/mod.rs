@@ -34,6 +34,7 @@ use io::Io;
 pub(crate) use json::{
     Answer, CLIENT_TIMEOUT_US, Client, Expected, Kind, LEVEL_ADVICE, Prepared, SCENARIO, quoted,
 };
+pub(crate) use retries::dated_id;
 use search::Searcher;
 use workload::Workload;
 

@@ -1,6 +1,7 @@
 //! Client retries. A client sends a write several times under one request id, through successive
 //! nodes and regardless of the replies. It then queries the outcome, or reuses the id for another
-//! write. If the outcome is "never applied", it sends the write once more.
+//! write. If the outcome is "never applied", it sends the write once more. Where replicas
+//! soon forget ids, it also resends some acknowledged writes seconds later.
 //!
 //! A write counts as refused only if every attempt was, because a refusal covers only its own
 //! attempt. Invariants: A1 (a coordinator executes a request once, and no read returns it twice)
@@ -10,12 +11,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use peerage_core::api::{Consistency, RequestId};
+use peerage_core::bounds::Bound;
 use peerage_core::hash::Key;
 
 use super::io::Io;
 use super::json::bulk;
 use super::workload::key_of_write;
 use super::{Answer, Kind, Prepared, quoted};
+use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Env, Hosts};
 use crate::oracle::late_replies::{
     IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, awaits_catch_up, probe,
@@ -53,6 +56,35 @@ pub(crate) struct SentWrite {
     pub(crate) ids: Vec<WriteId>,
     /// The request line, for resending.
     pub(crate) request_line: String,
+    /// Whether it is resent after OUTCOME has reported that it will never be applied.
+    is_fenced: bool,
+}
+
+/// An acknowledged write that is sent again when its id may have been forgotten.
+#[derive(Clone, Debug)]
+pub(crate) struct LateRetry {
+    write: SentWrite,
+    place: usize,
+    due_us: u64,
+}
+
+impl LateRetry {
+    pub(super) fn is_due(&self, env: &Env) -> bool {
+        self.due_us <= env.now_us && env.elapsed_us() < env.options.duration_us
+    }
+
+    pub(super) fn begin(self, io: &mut Io<'_>, client: usize) -> Option<Prepared> {
+        // A new connection has been shown no value that the write could replace.
+        io.hang_up(client);
+        let line = self.write.request_line.clone();
+        io.connect(client, Some(self.place)).then_some((Kind::Resend(self.write), line))
+    }
+}
+
+/// The time-ordered id of a workload's request with this number.
+pub(crate) fn dated_id(began_us: u64, workload: u8, number: u64) -> RequestId {
+    let serial = u128::from(workload) << 64 | u128::from(number);
+    RequestId::of_time(UNIX_MS_START + began_us / 1_000, serial)
 }
 
 impl Attempts {
@@ -71,6 +103,17 @@ impl Attempts {
     /// Whether no attempt has ended before the current one.
     pub(super) fn is_first(&self) -> bool {
         self.fates.is_empty()
+    }
+
+    /// The late retry of a `SET` that was just acknowledged, in a run that soon forgets ids.
+    pub(super) fn late_retry(&self, now_us: u64) -> Option<LateRetry> {
+        let Kind::Write { key, id, .. } = &self.kind else { return None };
+        let forgets = [Bound::RequestIdMs, Bound::RequestIds].iter().any(|it| it.get() < it.real());
+        (forgets && self.request_line.contains(r#""cmd":"SET""#)).then(|| {
+            let (key, request_line) = (key.clone(), self.request_line.clone());
+            let write = SentWrite { key, ids: vec![*id], request_line, is_fenced: false };
+            LateRetry { write, place: self.place, due_us: now_us + (2 + self.mark % 7) * 1_000_000 }
+        })
     }
 
     /// Handles the end of an attempt. Returns the next one, if any is left.
@@ -100,7 +143,7 @@ impl Attempts {
         let key = kind.key();
         let name = quoted(&key.bytes);
         let line = format!("{{\"cmd\":\"OUTCOME\",\"key\":{name},\"request_id\":\"{id}\"}}\n");
-        let late = SentWrite { key, ids: kind.writes().to_vec(), request_line };
+        let late = SentWrite { key, ids: kind.writes().to_vec(), request_line, is_fenced: true };
         Some((Kind::Outcome { late, fate }, line))
     }
 
@@ -175,7 +218,7 @@ impl SentWrite {
     /// Checks the reply to such a resend. The history already has the write as refused, and checks
     /// that its value never appears.
     pub(super) fn on_resent(&self, truth: &mut GroundTruth, fate: Fate) {
-        if fate == Fate::Acknowledged && !self.excuse(truth) {
+        if self.is_fenced && fate == Fate::Acknowledged && !self.excuse(truth) {
             let text = String::from("a write was reported as never applied, and was applied later");
             truth.history.violate(TRUE, &self.key, text);
         }

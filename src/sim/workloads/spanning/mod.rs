@@ -119,7 +119,7 @@ impl SpanningClients {
         };
         if let Some(via) = via
             && (!operation.round.is_linearizable || io.hosts[via].has_bucket(LINEARIZABLE_BUCKET))
-            && io.send_resp(client, via, &operation.pipeline())
+            && io.send_resp(client, via, &operation.pipeline(sent.began_us))
         {
             sent.nodes.push(via);
             self.each[index].sent = Some(sent);

@@ -4,6 +4,7 @@ use peerage_core::hash::Key;
 
 use super::checker::{Call, Role};
 use super::model::{self, CELLS, KEYS, MOVED};
+use crate::clients::dated_id;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Words, words};
 use crate::oracle::GroundTruth;
@@ -112,7 +113,7 @@ impl Operation {
     }
 
     /// Its pipeline. The last reply is its result.
-    pub(super) fn pipeline(&self) -> Vec<Words> {
+    pub(super) fn pipeline(&self, began_us: u64) -> Vec<Words> {
         let commands: Vec<Words> = self.commands.iter().map(|it| self.round.words(it)).collect();
         let call = |name: &str, code: String, declared: usize| {
             let mut words = vec![name.to_owned(), code, declared.to_string()];
@@ -142,7 +143,7 @@ impl Operation {
         let level = if self.form == Form::Strict { "strict" } else { "quorum" };
         let preamble = [bucket, format!("KV.CONSISTENCY LEVEL {level}")];
         let load = matches!(self.form, Form::Function { loads: true, .. }).then(load_library);
-        let id = self.id.map(|id| words(&format!("KV.ID 5b{id:030x}")));
+        let id = self.id.map(|id| words(&format!("KV.ID {}", dated_id(began_us, 0x5b, id))));
         preamble.iter().map(|line| words(line)).chain(load).chain(id).chain(rest).collect()
     }
 

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::api::RequestId;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use super::oracle::{ATOMIC, Collection, Facts, Fate, Member, NOTHING_LOST, Snapshot};
 use super::queue::{self, NO_JOB_LOST};
+use crate::clients::dated_id;
 use crate::clients::resp::replies::Reply;
 
 const COLLECTIONS: [Collection; 4] =
@@ -54,8 +56,7 @@ pub(super) struct Change {
     collection: Collection,
     number: u64,
     method: Method,
-    /// The number of its request id, if it has one.
-    id: Option<u64>,
+    id: Option<RequestId>,
     attempt: u8,
 }
 
@@ -119,7 +120,7 @@ impl Operation {
         };
         let added = if method == Method::AbortedScript { Fate::Refused } else { Fate::Unknown };
         facts.members.entry(number).or_insert(Member { collection, added, removed: None });
-        let id = random.random::<bool>().then_some(fresh);
+        let id = random.random::<bool>().then(|| dated_id(now_us, 0x7a, fresh));
         Self::Change(Change { collection, number, method, id, attempt: 1 })
     }
 
@@ -277,7 +278,7 @@ impl Change {
                 ],
             ),
         };
-        self.id.map(|id| format!("KV.ID 7a{id:030x}")).into_iter().chain(commands).collect()
+        self.id.map(|id| format!("KV.ID {id}")).into_iter().chain(commands).collect()
     }
 
     fn on_result(self, fate: Fate, result: Option<&Reply>, facts: &mut Facts) -> Next {
