@@ -70,7 +70,7 @@ bounds! {
     /// again, as a loser to every newer value.
     BatchPartMs = "batch_part_ms", 2_000, crate::limits::LOGGED_BATCH_DEDUP_MS;
     /// The retry markers of one key. A further retry at `quorum` needs every replica.
-    RetryMarkers = "retry_markers", 8, crate::limits::RETRY_MARKERS_MAX as u64;
+    RetryMarkers = "retry_markers", 4, crate::limits::RETRY_MARKERS_MAX as u64;
     /// The age of a request id from which its leader asks the other replicas for an earlier
     /// attempt. A younger duplicate is removed by its retry marker.
     LateWriteMs = "late_write_ms", 200, 1_000;

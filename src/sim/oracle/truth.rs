@@ -104,6 +104,7 @@ impl GroundTruth {
     /// faults, which call this before they change a clock.
     pub(crate) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
         let clocks = hosts.iter().map(|host| host.clock.unix_ms(now_us));
+        self.history.note_slowest_clock(clocks.clone().min().unwrap_or_default(), now_us);
         self.history.note_time(clocks.max().unwrap_or_default());
     }
 

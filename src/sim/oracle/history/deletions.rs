@@ -9,9 +9,9 @@
 //! per key, documented there, excuses a value that was attempted twice; such keys are counted.
 
 use bytes::Bytes;
+use peerage_core::bounds::Bound;
 use peerage_core::causality::{ActorExt, Dot, Entry, EntryExt, Object};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::limits::RETRY_MARKERS_MAX;
 
 use super::dots::Dots;
 use super::{Claim, Facts, History, Read};
@@ -63,7 +63,7 @@ impl History {
     /// Records an object that a replica has put, with any retry markers.
     pub(crate) fn put(&mut self, key: &Key, object: &Object) {
         let Some(facts) = self.keys.get_mut(key) else { return };
-        facts.was_crowded |= object.ctx.notes().count() >= RETRY_MARKERS_MAX;
+        facts.was_crowded |= object.ctx.notes().count() >= Bound::RetryMarkers.count();
         object.ctx.notes().for_each(|note| facts.notes.raise_to(note));
         let is_new = |entry: &&Entry| !facts.entries.contains_key(&entry.dot);
         let new: Vec<&Entry> = object.entries.iter().filter(is_new).collect();

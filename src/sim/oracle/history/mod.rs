@@ -127,6 +127,8 @@ pub struct History {
     pub(crate) excuses: Excuses,
     /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
+    /// The period in which some wall clock was too slow to judge the dates of request ids.
+    slow_clock: Option<crate::trace::excuses::Cause>,
     /// The most advanced wall clock of any node.
     unix_ms: u64,
     /// The highest time that any wall clock has shown.

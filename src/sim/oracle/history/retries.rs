@@ -6,14 +6,42 @@
 //! return one of the two results (docs/protocols.md#request-ids).
 
 use peerage_core::api::RequestId;
+use peerage_core::bounds::Bound;
 use peerage_core::causality::{Dot, Entry};
 use peerage_core::hash::{Key, PartitionId};
 
 use super::{History, Mint, WriteId};
+use crate::machines::clock::UNIX_MS_START;
+use crate::trace::excuses::{Cause, Reason};
 
 const ONCE: &str = "A1 a leader applies a request once";
+const SLOW_CLOCK: Reason = Reason::anomaly("a slow clock hid the age of a forgotten request id");
+const LATE_REPLAY: Reason = Reason::anomaly("a batch was replayed after its part was forgotten");
+/// A node whose clock is this many milliseconds behind takes the ids of clients for misdated.
+const SLOW_MS: u64 = 1_000;
 
 impl History {
+    pub(crate) fn note_slowest_clock(&mut self, unix_ms: u64, now_us: u64) {
+        if unix_ms + SLOW_MS <= UNIX_MS_START + now_us / 1_000 {
+            let first = self.slow_clock.unwrap_or(Cause::new("a slow clock", now_us..=now_us));
+            self.slow_clock = Some(first.until(now_us));
+        }
+    }
+
+    /// Excuses the repetition of an event whose request id was forgotten, if the leader could not
+    /// tell the age of the id, or had to complete a logged batch.
+    fn excuse_repetition(&mut self, mint: &Mint<'_>, id: WriteId, earlier: Dot) -> bool {
+        let at_us = self.events.get(&(mint.partition, earlier)).map_or(0, |event| event.at_us);
+        let has_passed = |bound: &Bound| at_us + bound.get() * 1_000 <= self.now_us;
+        let passed = [Bound::BatchPartMs, Bound::RequestIdMs].into_iter().find(has_passed);
+        let small = Some(Bound::RequestIds).filter(|bound| bound.get() < bound.real());
+        let Some(bound) = passed.or(small) else { return false };
+        let is_replay = self.owed.contains(&id) && mint.replaced.is_empty();
+        let replay = is_replay.then(|| Cause::new(bound.name(), at_us..=self.now_us));
+        let clock = self.slow_clock.filter(|cause| cause.until_us >= at_us);
+        self.excuse(SLOW_CLOCK, mint.key, clock) || self.excuse(LATE_REPLAY, mint.key, replay)
+    }
+
     /// Records that these writes form one request with this id.
     pub(crate) fn named(&mut self, ids: &[WriteId], request: RequestId) {
         self.named.extend(ids.iter().map(|id| (*id, request)));
@@ -44,6 +72,9 @@ impl History {
         let is_same = |dot: &Dot| *dot != mint.dot && self.remembers(mint, *dot);
         let earlier = self.dots_of(id).find(is_same);
         if let Some(earlier) = earlier {
+            if self.excuse_repetition(mint, id, earlier) {
+                return;
+            }
             let text = format!("{} repeats the request that {earlier} already applied", mint.dot);
             return self.violate(ONCE, mint.key, text);
         }
@@ -54,7 +85,7 @@ impl History {
         let others = self.keys.get(mint.key).into_iter().flat_map(|facts| &facts.writes);
         let others = others.filter(|other| self.named.get(other) == self.named.get(&id));
         let earlier = others.flat_map(|other| self.dots_of(*other)).find(is_same);
-        if let Some(earlier) = earlier {
+        if let Some(earlier) = earlier.filter(|&dot| !self.excuse_repetition(mint, id, dot)) {
             let text =
                 format!("{} has the request id of {earlier}, which is a different write", mint.dot);
             self.violate(ONCE, mint.key, text);

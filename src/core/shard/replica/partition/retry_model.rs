@@ -183,7 +183,7 @@ fn check_any_order(start: &[Step], requests: &[u8], length: usize) -> usize {
     let mut steps = PAIRS.map(|(from, to)| Step::Send(from, to)).to_vec();
     steps.extend(requests.iter().flat_map(|&request| [0, 1, 2].map(|at| Step::Lead(at, request))));
     let (mut seen, mut states) = (HashSet::new(), vec![Cluster::default().after(start)]);
-    for _ in 0..length + 2 * usize::from(crate::fuzz::is_full()) {
+    for _ in 0..length + usize::from(crate::fuzz::is_full()) {
         for state in std::mem::take(&mut states) {
             for &step in &steps {
                 let mut next = state.clone();

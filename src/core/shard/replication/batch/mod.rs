@@ -20,7 +20,7 @@ mod pre_read;
 
 use std::collections::BTreeSet;
 
-use super::dedup::marker_limit;
+use super::dedup::{marker_limit, old_ids};
 use super::holds::LockedReplicas;
 use super::key_events::of_batch_item;
 use super::write::forward::ForwardOp;
@@ -522,6 +522,9 @@ impl BatchOp {
     ) -> Next<Self> {
         if let Stage::Reading(reads) = &mut self.stage {
             if let Err(fault) = reads.on_ack(cx.view, refusal) {
+                // Replicas also decline the reads of a batch whose id they may have forgotten.
+                let check = |id| old_ids::check(cx, self.parts[0].partition, id).err();
+                let fault = reads.request_id.and_then(check).unwrap_or(fault);
                 return self.refuse(cx, fault);
             }
             // At the deadline the timer refuses the batch.

@@ -37,7 +37,7 @@ pub(super) struct PreReads {
     /// When the batch goes ahead without the remaining reads.
     deadline: Deadline,
     /// The id of the batch, if it may be a retry.
-    request_id: Option<RequestId>,
+    pub(super) request_id: Option<RequestId>,
     /// Whom each read asks.
     majority: Demand,
     /// The quorums that the batch needs.
