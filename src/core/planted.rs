@@ -315,6 +315,11 @@ bugs! {
     LogLoserOutlivesExpiry = "log-loser-outlives-expiry",
     /// A slot whose leader failed waits for the next write of its partition. K1.
     LogSlotLeftPending = "log-slot-left-pending",
+    /// A coordinator does not say that it cannot reach the leader of a log, so the replicas that
+    /// can keep referring it there. V2.
+    CutOffLeaderKept = "cut-off-leader-kept",
+    /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
+    BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.
     SharedVotesNotRecovered = "shared-votes-not-recovered",
     /// A large value is freed with its vote, although the applied write refers to it. W2.

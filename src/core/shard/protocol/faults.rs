@@ -32,9 +32,10 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
     match why {
         Nack::Overloaded => "is overloaded",
         Nack::DiskFull => "has a full disk",
-        Nack::Rebuilding | Nack::CorruptRecord | Nack::ClockUncertain => {
-            "is starting or being rebuilt after data loss"
-        }
+        // The refusal of a page because of a corrupt record also arrives as this one.
+        Nack::Rebuilding => "is starting, or has lost data that is not repaired yet",
+        Nack::CorruptRecord => "has a corrupt record that the request needs",
+        Nack::ClockUncertain => "could not read the versions that the batch must replace",
         Nack::NotOwner => "is not a replica of the key in its layout",
         Nack::Expired => "received the request after its deadline",
         Nack::Stopping => "is shutting down",
@@ -46,4 +47,17 @@ pub(crate) fn describe_refusal(why: Nack) -> &'static str {
 /// Converts a replica count, which is at most 7.
 pub(crate) fn byte(count: usize) -> u8 {
     u8::try_from(count).unwrap_or(u8::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_running_replica_is_not_said_to_be_starting() {
+        assert!(describe_refusal(Nack::CorruptRecord).contains("corrupt"));
+        for why in [Nack::CorruptRecord, Nack::ClockUncertain] {
+            assert!(!describe_refusal(why).contains("starting"), "{why:?}");
+        }
+    }
 }

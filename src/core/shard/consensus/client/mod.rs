@@ -417,6 +417,9 @@ impl Submission {
             }
             Some(node) => {
                 self.avoid.push(node);
+                if planted(ExtraBug::CutOffLeaderKept) {
+                    self.avoid.pop();
+                }
                 client.set_leader(self.partition, from);
             }
             None => self.avoid.push(from),

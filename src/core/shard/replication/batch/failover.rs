@@ -4,6 +4,7 @@
 use super::common_replicas;
 use super::logged::LoggedBatchOp;
 use crate::api::{Attempt, BatchKind, Fault, Op, Request, RequestId};
+use crate::causality::NodeId;
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::shard::calls::{BATCH_LEADER_MS, Context};
@@ -11,6 +12,14 @@ use crate::shard::protocol::Origin;
 use crate::shard::replication::write::may_succeed_elsewhere;
 use crate::shard::view::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::time::Hlc;
+
+/// The attempt after which a batch was logged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailedAttempt {
+    pub(super) leader: NodeId,
+    /// The id of the batch, if that leader was silent and may still apply it.
+    pub(super) open: Option<RequestId>,
+}
 
 /// When a batch began, if its coordinator may have turned to another leader since. Its leader then
 /// reads the key from a majority and uses this timestamp, so that it hides no later write.
@@ -56,6 +65,7 @@ pub(crate) fn log_instead(
     cx: &mut Context<'_>,
     origin: Origin,
     mut request: Request,
+    leader: NodeId,
     may_be_applied: bool,
 ) {
     sometimes!("a batch was logged because its only leader was sick");
@@ -63,8 +73,9 @@ pub(crate) fn log_instead(
     if may_be_applied {
         request.attempt = Attempt::Again;
     }
+    let failed = Some(FailedAttempt { leader, open });
     let begun = common_replicas(cx.view, &request)
-        .and_then(|(_, sets)| LoggedBatchOp::begin(cx, origin, request, Vec::new(), &sets, open));
+        .and_then(|(_, sets)| LoggedBatchOp::begin(cx, origin, request, Vec::new(), &sets, failed));
     if let Err(fault) = begun {
         cx.fail(origin, after_attempt(open, fault));
     }

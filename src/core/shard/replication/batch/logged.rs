@@ -25,7 +25,8 @@ use crate::api::{
 use crate::causality::{Dot, NodeId};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::ordering::OrderBy;
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests, order};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::read;
@@ -67,8 +68,7 @@ pub(crate) struct LoggedBatchOp {
 struct Client {
     origin: Origin,
     request_id: RequestId,
-    /// The request id, if a silent leader may have applied the batch as a whole.
-    open: Option<RequestId>,
+    failed: Option<failover::FailedAttempt>,
     count: u32,
     /// The dots reported by the parts written so far.
     events: Vec<(PartitionId, Dot)>,
@@ -230,7 +230,7 @@ impl LoggedBatchOp {
         request: Request,
         deletions: Vec<Deletion>,
         replica_sets: &[ReplicaSet],
-        open: Option<RequestId>,
+        failed: Option<failover::FailedAttempt>,
     ) -> Result<(), Fault> {
         super::check_reachable(cx.view, &request, replica_sets)?;
         cx.check_clock(&request.op)?;
@@ -252,7 +252,7 @@ impl LoggedBatchOp {
         super::check_room(cx, bytes)?;
         let (log, place) = place_log(cx.view, request_id, is_local)?;
         let (count, events) = (u32::try_from(items.len()).unwrap_or(u32::MAX), Vec::new());
-        let client = Client { origin, request_id, open, count, events };
+        let client = Client { origin, request_id, failed, count, events };
         let logged = BatchLog { deletions, ..BatchLog::new(request_id, items.clone()) };
         let value = logged.encode();
         let mut parts = split_by_replica_set(cx.view, &request, BatchKind::Part)?;
@@ -328,7 +328,7 @@ impl LoggedBatchOp {
             (Stage::Logging, Reply::Fault(fault)) => {
                 let fault = match fault.outcome() {
                     Outcome::Refused => failover::after_attempt(
-                        self.client.as_ref().and_then(|client| client.open),
+                        self.client.as_ref().and_then(|client| client.failed?.open),
                         fault,
                     ),
                     Outcome::Unknown => self.unknown("its batch log may have been written"),
@@ -501,7 +501,13 @@ impl LoggedBatchOp {
             return;
         }
         let quorum = Quorum::new(cx.view, Demand::of_write(&request), &place.replica_set);
-        let (needed, left) = (quorum.size(), order::nearest(cx.view, quorum));
+        let (needed, mut left) = (quorum.size(), order::nearest(cx.view, quorum));
+        // The write of the log cannot fail over, so it must not go to the leader that just failed.
+        let mut sick = self.client.as_ref().and_then(|client| Some(client.failed?.leader));
+        if planted(ExtraBug::BatchLogAtSickLeader) {
+            sick = None;
+        }
+        left.order_by_key(|&node| Some(node) == sick);
         ForwardOp::begin(cx, origin, place, Box::new(request), needed, left);
     }
 

@@ -217,7 +217,8 @@ impl ForwardOp {
         }
         if self.is_better_logged(cx.view) {
             self.request.left_ms = self.leaders.left_ms(now);
-            batch::failover::log_instead(cx, self.origin, *self.request, may_be_applied);
+            let leader = self.place.replica_set[0];
+            batch::failover::log_instead(cx, self.origin, *self.request, leader, may_be_applied);
             return None;
         }
         if !self.stalled.is_empty() && !self.leaders.is_waiting() {
