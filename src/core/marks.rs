@@ -352,6 +352,27 @@ pub fn take() -> Marks {
     Marks(HIT.take())
 }
 
+/// Runs `act`, and returns the indexes in [`NAMES`] of the coverage points that it has hit.
+pub fn during(act: impl FnOnce()) -> Vec<usize> {
+    let before = take();
+    act();
+    hits_since(before)
+}
+
+/// Lists what was hit since `before` was taken, and puts `before` back.
+fn hits_since(before: Marks) -> Vec<usize> {
+    let reached = take();
+    HIT.set((before | reached).0);
+    let mut indexes = Vec::new();
+    for (word, mut bits) in reached.0.into_iter().enumerate() {
+        while bits != 0 {
+            indexes.push(word * 64 + bits.trailing_zeros() as usize);
+            bits &= bits - 1;
+        }
+    }
+    indexes
+}
+
 #[inline]
 pub(crate) fn hit(place: usize) {
     let mut words = HIT.get();

@@ -53,6 +53,9 @@ fn the_page_is_current() {
 
 fn field(name: &str, shape: Shape) -> String {
     let Shape::Word(words) = shape else { return code(name) };
+    if words == peerage::marks::NAMES {
+        return code(name);
+    }
     format!("`{name}` (one of {})", code_list(words.iter().map(|word| format!("{word:?}"))))
 }
 

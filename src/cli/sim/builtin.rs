@@ -35,11 +35,13 @@ const TUTORIALS: &[(&str, &str)] = scenarios!["simulations":
 
 /// The name and the text of each scenario that tests one mechanism under faults.
 const FAULT_TESTS: &[(&str, &str)] = scenarios!["simulations/faults":
+    "aimed_faults",
     "back_after_a_year",
     "batch_across_replica_sets",
     "batch_through_a_crash",
     "bit_rot_in_a_sealed_segment",
     "blocked_consumers",
+    "broken_minority",
     "change_feed",
     "clock_ten_minutes_ahead",
     "clock_two_hours_ahead",
@@ -47,6 +49,8 @@ const FAULT_TESTS: &[(&str, &str)] = scenarios!["simulations/faults":
     "context_chains",
     "convergent_removals",
     "convergent_retries",
+    "corruption_of_any_record",
+    "crashes_before_the_sync",
     "counter_with_expiry",
     "eviction",
     "expire_through_a_stale_leader",

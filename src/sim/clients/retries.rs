@@ -28,6 +28,7 @@ use crate::scenario::Request;
 use crate::scenario::hardware::SLOW_DISK_US;
 use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
 
+const SLOW_DISKS: Reason = Reason::delay("a request timed out on slow disks, and was sent again");
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
 const CATCH_UP: Reason = Reason::delay("a read waited for a voter to catch up");
@@ -277,6 +278,8 @@ pub(crate) fn retry_if_delayed(
         | Kind::Ordered(_)
         | Kind::FinalRead { .. } => return false,
     };
+    let disks = Cause::new("disks of 100 ms", env.now_us..=truth.retries.until_us);
+    env.books.excuse(SLOW_DISKS, &kind.key(), is_slow.then_some(disks));
     truth.retries.requests.push(request);
     true
 }

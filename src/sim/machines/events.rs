@@ -80,8 +80,11 @@ impl Planned {
         if !self.may_wait() {
             env.recorded.push(Step { at_us, action: Action::Fault(self.fault.clone()) });
         }
-        let is_reload = matches!(self.fault, Fault::Node(_, NodeFault::Ring(RingStep::Reload(..))));
-        if !self.has_preconditions() && !is_reload {
+        let is_harmless_now = matches!(
+            self.fault,
+            Fault::Node(_, NodeFault::Ring(RingStep::Reload(..) | RingStep::Aim(_)))
+        );
+        if !self.has_preconditions() && !is_harmless_now {
             env.fault_times_us.insert(at_us);
         }
         env.schedule(at_us, SimEvent::Planned(Box::new(self)));

@@ -44,6 +44,7 @@ pub(crate) struct Hosts {
 
 /// A host: the state that outlives restarts, and the current process.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Host {
     pub(crate) process: Option<Process>,
     /// Incarnation number of the current or last process.
@@ -64,6 +65,10 @@ pub(crate) struct Host {
     pub(crate) slow: (u64, u64),
     /// Shard count of the next process.
     pub(crate) shards: u16,
+    /// The durability of the next process.
+    pub(crate) durability: Durability,
+    /// Whether the last recovery reported the loss of records that it could not identify.
+    pub(crate) lost_unnamed: bool,
     /// A backup of the data directory, and its extent.
     pub(crate) backup: Option<(SimDisk, Extent)>,
     /// The host's own identity and data directory, set aside while it runs as a clone.
@@ -213,6 +218,8 @@ impl Host {
             settings,
             clock: WallClock::default(),
             slow: (0, 1),
+            durability: Durability::Always,
+            lost_unnamed: false,
             shards: options.shards,
             backup: None,
             original: None,
@@ -288,7 +295,7 @@ impl Host {
             node: self.node,
             shards: self.shards,
             segment_bytes: options.segment_bytes,
-            durability: Durability::Always,
+            durability: self.durability,
             cache_bytes: options.cache_bytes,
             memory_bytes: usize::MAX,
             scrub_ms: (!options.log.extras.is_rehearsal).then_some(SCRUB_MS),

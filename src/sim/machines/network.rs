@@ -126,6 +126,12 @@ impl Network {
             && self.clogs.iter().all(|(link, (until_us, _))| *until_us <= now_us || !matters(link))
     }
 
+    /// The directed links that are cut or clogged.
+    pub(crate) fn broken_links(&self, now_us: u64) -> Vec<(Place, Place)> {
+        let clogged = self.clogs.iter().filter(|(_, (until_us, _))| *until_us > now_us);
+        self.cuts().chain(clogged.map(|(link, _)| *link)).collect()
+    }
+
     /// Whether the directed link is not cut.
     pub fn passes(&self, from: Place, to: Place) -> bool {
         !self.cut.contains(&(from, to))

@@ -15,6 +15,8 @@
 //! Corruption also never erases a batch log or a vote of a partition's log without trace; a lone
 //! replica's writes through the log are its votes. It also spares the record just before a torn
 //! group, which recovery could not tell from the tear.
+//!
+//! The last phase of a run (`workloads/data_loss/`) has no budget.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -3,6 +3,7 @@
 use peerage_core::cluster::LayoutRingExt;
 
 use super::GroundTruth;
+use super::majority::Topology;
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
@@ -39,6 +40,9 @@ pub(crate) struct Health {
     pub(crate) stalled_at_us: u64,
     /// The first sample that equalled the last.
     pub(crate) steady_since_us: u64,
+    /// The last sample with each link by itself, and the first one that equalled it.
+    pub(crate) topology: Topology,
+    pub(crate) topology_since_us: u64,
     /// The first and last sample of each period in which all nodes were healthy.
     calm_periods: Vec<(u64, u64)>,
     /// For each site whose nodes and inner links are all healthy: since when, and the sum of its
@@ -80,11 +84,18 @@ impl GroundTruth {
     pub(crate) fn sample_health(&mut self, env: &Env, hosts: &Hosts) {
         self.sample_sites(env, hosts);
         let is_reliable = env.network.is_reliable(env.now_us, None);
-        let condition =
-            |it| if is_reliable { self.condition(env, hosts, it) } else { Condition::Degraded };
-        let nodes: Vec<_> = (0..hosts.len()).map(|it| (hosts[it].pid, condition(it))).collect();
+        let own: Vec<_> =
+            (0..hosts.len()).map(|it| (hosts[it].pid, self.condition(env, hosts, it))).collect();
+        let is_stable = is_reliable && self.has_stable_ring();
+        let overall = |&(pid, own): &_| (pid, if is_stable { own } else { Condition::Degraded });
+        let nodes: Vec<_> = own.iter().map(overall).collect();
         let ring_epoch = self.ring.newest.as_ref().map_or(0, |layout| layout.ring_epoch());
         let (health, now_us) = (&mut self.health, env.now_us);
+        let topology =
+            Topology { nodes: own, broken: env.network.broken_links(now_us), ring_epoch };
+        if topology != health.topology {
+            (health.topology, health.topology_since_us) = (topology, now_us);
+        }
         let ends_us = hosts.iter().map(|it| [it.paused_until_us, it.disk_faults.stuck_until_us]);
         let stalls: Vec<_> = ends_us.map(|ends_us| ends_us.map(|us| us > now_us)).collect();
         let mut pairs = stalls.iter().flatten().zip(health.stalls.iter().flatten());
@@ -106,6 +117,7 @@ impl GroundTruth {
         for site in 0..self.sites.len() {
             let places = self.sites.places(site);
             let is_healthy = env.network.is_reliable(env.now_us, Some(site))
+                && self.has_stable_ring()
                 && self.ring.stocked_sites[site]
                 && places.iter().all(|&it| self.condition(env, hosts, it) == Condition::Healthy);
             let pids = places.iter().map(|&place| hosts[place].pid).sum();
@@ -115,13 +127,16 @@ impl GroundTruth {
         }
     }
 
-    /// The condition of a node, apart from its links.
+    fn has_stable_ring(&self) -> bool {
+        self.ring.newest.as_ref().is_some_and(|layout| !layout.is_changing())
+    }
+
+    /// The condition of a node, apart from its links and from ring changes.
     fn condition(&self, env: &Env, hosts: &Hosts, place: Place) -> Condition {
         let (host, now_us) = (&hosts[place], env.now_us);
         let (disk_faults, process) = (&host.disk_faults, host.process.as_ref());
         let clock_error_ms = host.clock.unix_ms(now_us).abs_diff(UNIX_MS_START + now_us / 1_000);
         let is_degraded = env.options.disk_us >= SLOW_DISK_US
-            || self.ring.newest.as_ref().is_none_or(|layout| layout.is_changing())
             || host.original.is_some()
             || clock_error_ms > CLOCK_ERROR_MS_MAX;
         let is_unsound = self.budget.damaged.contains(&place)
@@ -132,6 +147,7 @@ impl GroundTruth {
         let view = process.filter(|it| !it.is_impaired()).and_then(Process::view);
         let is_sick = view.is_none_or(|view| view.layout.is_none() || view.actor.is_none())
             || host.paused_until_us.max(disk_faults.stuck_until_us) > now_us
+            || disk_faults.has_only_reserve
             || disk_faults.full_until_us > now_us;
         match (is_degraded, is_sick) {
             (true, _) => Condition::Degraded,

@@ -57,6 +57,8 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("G1 G2", options.log.transactions > 0 || extras.racers > 0 || extras.spanning > 0),
         ("C2 C3", books.checked.contains("C2")),
         ("G3", books.checked.contains("G3")),
+        ("W7", extras.corruption),
+        ("W8", extras.lax_durability),
         ("N1 N2", options.pipelines > 0),
         ("F1 F2 F3", options.search),
         ("K1", extras.racers > 0),

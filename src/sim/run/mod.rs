@@ -153,6 +153,7 @@ pub(crate) fn run_phases(world: &mut World) {
     world.env.books.check("L1 L2 L3");
     convergent::cut::check_cut(world);
     disaster::strike(world);
+    workloads::data_loss::strike(world);
     world.note_violations();
 }
 

@@ -67,6 +67,12 @@ pub struct Extras {
     pub(crate) content_check_us: u64,
     /// Whether the run ends with the loss of most replicas of large collections.
     pub(crate) disaster: bool,
+    /// Whether it ends with corruption beyond the fault budget.
+    pub(crate) corruption: bool,
+    /// Whether it ends with crashes at durability `interval` or `os`.
+    pub(crate) lax_durability: bool,
+    /// Whether the links of a minority stay broken for long spells.
+    pub(crate) broken_minority: bool,
     /// Whether a client compares the health of nodes with what its requests get.
     pub(crate) health_checks: bool,
     /// Whether the founders fill up before the newcomers join.
@@ -75,6 +81,8 @@ pub struct Extras {
     pub(crate) stop_every_us: u64,
     /// The same for long spells in which one node is sick.
     pub(crate) sickness_every_us: u64,
+    /// The same for faults that wait for a coverage point.
+    pub(crate) aim_every_us: u64,
     /// Whether it runs a user's commands. At their size, constant scrubbing and the watch over
     /// each restart (V4) would take much of the time, so it does without them.
     pub(crate) is_rehearsal: bool,

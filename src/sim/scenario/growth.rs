@@ -21,10 +21,11 @@ impl Options {
             extras.sickness_every_us,
             extras.site_change_every_us,
             extras.ring_failure.into(),
+            extras.broken_minority.into(),
         ];
         let joins_a_site = sites.is_empty() || sites.places(sites.len() - 1).len() > 1;
         let is_drawn = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ STREAM).random_ratio(1, 3);
-        if is_drawn && others == [0; 5] && joins_a_site && self.begins_with(Capability::RingChanges)
+        if is_drawn && others == [0; 6] && joins_a_site && self.begins_with(Capability::RingChanges)
         {
             (self.log.extras.full_join, self.newcomers, self.birth_trouble_us) = (true, 1, 0);
             (self.rot_every_us, self.astray_every_us, self.disk_full_every_us) = (0, 0, 0);

@@ -2,6 +2,8 @@
 
 /// At this disk latency or more, a request may time out in a healthy cluster.
 pub(crate) const SLOW_DISK_US: u64 = 100_000;
+/// The most messages, per million, that may be lost while requests must still succeed in time.
+pub(crate) const LOSS_MAX: u32 = 50_000;
 
 /// Network latency and fault rates. Probabilities are in parts per million, times in microseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +61,12 @@ pub(crate) struct Costs {
 }
 
 impl NetworkFaults {
+    /// Whether a request that is repeated a few times gets through.
+    pub(crate) fn allows_progress(&self) -> bool {
+        self.loss.saturating_add(self.corrupt).saturating_add(self.straggler) <= LOSS_MAX
+            && self.queue == 0
+    }
+
     /// Whether these rates let every message arrive intact, after no more than the usual delay.
     pub(crate) fn is_reliable(&self) -> bool {
         (self.straggler, self.loss, self.corrupt, self.queue) == (0, 0, 0, 0)

@@ -6,6 +6,7 @@
 
 pub(crate) mod bounds;
 mod extras;
+mod failures;
 pub(crate) mod faults;
 pub(crate) mod file;
 mod growth;

@@ -214,6 +214,7 @@ impl Options {
         (extras.stop_every_us, extras.sickness_every_us) = (0, 0);
         extras.reload_every_us = 0;
         extras.full_join = false;
+        (extras.aim_every_us, extras.broken_minority) = (0, false);
         extras.ring_failure = false;
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);
         extras.random_available_clients = 0;

@@ -80,9 +80,11 @@ pub impl Scenario {
         let mode = mode.unwrap_or(drawn);
         let is_conditional = (rng.random_ratio(1, 5) || is_conditional) && mode == Mode::Masterless;
         let mut options = Options::swarm_in(seed, mode, is_conditional);
+        options.draw_size();
         if rng.random_ratio(1, 8) {
             options = options.with_one_sick_node();
         }
+        options.draw_broken_minority();
         options.draw_pace();
         options.draw_features(&mut rng);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed ^ SITES_STREAM);
@@ -121,6 +123,8 @@ pub impl Scenario {
         options.draw_reloads();
         options.draw_available();
         options.log.extras.bounds = Bounds::draw(seed);
+        options.draw_aims();
+        options.draw_data_loss();
         Self::of(format!("random seed {seed}"), options)
     }
 }

@@ -2,7 +2,7 @@
 //! succeeds within a bound, through every healthy node.
 //!
 //! A prober picks a key and a healthy node, and increments the key through that node until it
-//! succeeds. The bound counts from the last change in any node's condition.
+//! succeeds. The bound counts from the last change in the condition of any node or link.
 //!
 //! Invariant V5: while just one node is sick and the others have had time to notice, no request
 //! fails at all. Probers then also send batches, strict reads, scans and convergent writes.
@@ -10,14 +10,16 @@
 //! With sites the default level is `local`, which also needs a majority in the node's own site.
 //! While that site has none, the prober asks for `quorum`, which must succeed without it.
 //!
-//! The bound of V2 is 8 s. It demands nothing while messages are lost or late, the ring is
-//! changing, all disks are slow, or a replica's clock is more than 20 s off. V5 applies without
-//! sites, once nothing has changed for 3 s. If the sick node is then also paused or stuck, a
+//! The bound of V2 is 8 s, and 12 s if up to 5 % of all messages are lost or late. Other links may
+//! stay cut, and the ring may be changing (`oracle/majority.rs`). It demands nothing while all
+//! disks are slow, or a replica's clock is more than 20 s off. V5 applies without sites and network
+//! faults, once nothing has changed for 3 s. If the sick node is then also paused or stuck, a
 //! convergent write of the next 3 s may end as unknown; the summary counts such runs.
 
 use std::ops::Range;
 
 use peerage_core::causality::NodeId;
+use peerage_core::cluster::LayoutRingExt as _;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -28,6 +30,7 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, Words, words};
 use crate::machines::Family;
 use crate::oracle::health::Condition;
+use crate::oracle::majority::is_majority_of;
 use crate::scenario::Place;
 use crate::scenario::sites::in_site;
 use crate::trace::excuses::{Cause, Reason};
@@ -36,9 +39,13 @@ const AVAILABLE: &str = "V2 a healthy majority serves the log";
 const STALLED: Reason = Reason::delay("a sick node stalled with a convergent write in flight");
 /// Time for a failure to be detected, for a request that it caught to time out, and for two more.
 const BOUND_US: u64 = 8_000_000;
+/// The same with two more attempts, on a network that loses messages.
+const LOSSY_BOUND_US: u64 = 12_000_000;
 const FLAWLESS: &str = "V5 one sick replica fails nothing";
 /// Time for a failure to be detected.
 const NOTICE_US: u64 = 3_000_000;
+/// No node relays requests, and one secondary must not unseat a primary that serves the others.
+const NO_PRIMARY: Reason = Reason::delay("a secondary was cut off from a working primary");
 /// Keys that the probers use, enough to reach most partitions.
 const KEYS: u32 = 16;
 
@@ -85,6 +92,9 @@ impl ClientFamily for Probers {
                     let Some(Reply::Error(error)) = replies.pop() else {
                         let is_calm = io.truth.health.is_calm_since(io.env.now_us);
                         self.served_beside_sickness += u64::from(!is_calm);
+                        if io.env.network.cuts().next().is_some() {
+                            io.env.books.judge("V2 a majority served a write during a cut");
+                        }
                         return;
                     };
                     Some(error)
@@ -112,7 +122,8 @@ impl ClientFamily for Probers {
             self.advance(io, index);
             let probe = self.probes[index].take().filter(|probe| probe.is_promised(io));
             let Some(mut probe) = probe.or_else(|| Probe::draw(io, client)) else { continue };
-            if io.env.now_us > probe.began_us.max(io.truth.health.steady_since_us) + BOUND_US {
+            if io.env.now_us > probe.began_us.max(io.truth.health.topology_since_us) + bound_us(io)
+            {
                 probe.report(io);
                 continue;
             }
@@ -135,7 +146,7 @@ impl Probe {
         let mut random = io.env.rng_now(Family::Wire, client, 3);
         let places = 0..io.hosts.len();
         let healthy: Vec<_> =
-            places.filter(|&it| io.truth.health.of(it) == Condition::Healthy).collect();
+            places.filter(|&it| io.truth.health.topology.is_healthy(it)).collect();
         let probe = Self {
             key: Key::plain(format!("log:probe{}", random.random_range(0..KEYS))),
             via: *healthy.choose(&mut random)?,
@@ -147,14 +158,14 @@ impl Probe {
         probe.is_promised(io).then_some(probe)
     }
 
-    /// Whether the node of a probe and a majority of its key's replicas are healthy.
     fn is_promised(&self, io: &Io<'_>) -> bool {
-        let Some(layout) = &io.truth.ring.newest else { return false };
-        let replicas = layout.replica_set(io.truth.partition(&self.key));
-        let mut places = replicas.iter().filter_map(|node| io.hosts.places.get(node));
-        places.all(|&it| io.truth.health.of(it) != Condition::Degraded)
-            && io.truth.health.of(self.via) == Condition::Healthy
-            && is_majority_healthy(io, replicas)
+        io.env.network.faults.allows_progress() && self.majority(io).is_some()
+    }
+
+    /// The replicas that must serve the probe.
+    fn majority(&self, io: &Io<'_>) -> Option<Vec<NodeId>> {
+        let (layout, id) = (io.truth.ring.newest.as_ref()?, io.truth.partition(&self.key));
+        io.truth.health.topology.majority(io.hosts, layout, id, self.via)
     }
 
     /// Whether this is a convergent write that may have reached a node just as that stalled. No
@@ -176,25 +187,47 @@ impl Probe {
         let sites = &io.truth.sites;
         let lacks_site = io.truth.ring.newest.as_ref().is_some_and(|layout| {
             let replicas = layout.replica_set(io.truth.partition(&self.key));
-            !is_majority_healthy(io, &in_site(sites, layout, replicas, sites.of(self.via)))
+            let near = in_site(sites, layout, replicas, sites.of(self.via));
+            layout.is_changing() || !is_majority_of(&self.majority(io).unwrap_or_default(), &near)
         });
         let level = lacks_site.then_some("KV.CONSISTENCY LEVEL quorum");
         let increment = format!("INCR {}", self.key.bytes.escape_ascii());
         [Some("SELECT 1"), level, Some(&increment)].into_iter().flatten().map(words).collect()
     }
 
+    /// The cut between the probe's node and a primary that other secondaries still follow.
+    fn cut_from_primary(&self, io: &Io<'_>) -> Option<Cause> {
+        let (health, majority) = (&io.truth.health, self.majority(io)?);
+        let primary_of = |node: &NodeId| {
+            let place = io.hosts.places[node];
+            let primary = *io.hosts.places.get(&io.hosts[place].process.as_ref()?.primary()?)?;
+            health.topology.are_linked(place, primary).then_some(primary)
+        };
+        let mut primaries = majority.iter().filter_map(primary_of);
+        let primary = primaries.find(|&it| !health.topology.are_linked(self.via, it))?;
+        Some(Cause::new("partition or clog", health.topology_since_us..=io.env.now_us).at(primary))
+    }
+
     fn report(&self, io: &mut Io<'_>) {
+        let cause = self.cut_from_primary(io);
+        if io.env.books.excuse(NO_PRIMARY, &self.key, cause) {
+            return;
+        }
         let Self { key, via, last_error, .. } = self;
-        let sick = (0..io.hosts.len()).filter(|&it| io.truth.health.of(it) != Condition::Healthy);
+        let sick = (0..io.hosts.len()).filter(|&it| !io.truth.health.topology.is_healthy(it));
         let sick: Vec<String> = sick.map(|place| format!("n{}", place + 1)).collect();
         let text = format!(
             "INCR through n{} has failed for {} s, with only [{}] sick; last: {last_error}",
             via + 1,
-            BOUND_US / 1_000_000,
+            bound_us(io) / 1_000_000,
             sick.join(", ")
         );
         io.truth.history.violate(AVAILABLE, key, text);
     }
+}
+
+fn bound_us(io: &Io<'_>) -> u64 {
+    if io.env.network.faults.is_reliable() { BOUND_US } else { LOSSY_BOUND_US }
 }
 
 /// Whether V5 covers a request that began at this time and ends now.

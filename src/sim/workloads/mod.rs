@@ -10,6 +10,7 @@ pub(crate) mod chains;
 pub(crate) mod consumers;
 pub(crate) mod convergent;
 pub(crate) mod conversions;
+pub(crate) mod data_loss;
 pub(crate) mod disaster;
 mod final_reads;
 mod health_checks;

@@ -10,6 +10,7 @@ mod links;
 
 use bytes::Bytes;
 use peerage_core::cluster;
+use peerage_core::marks;
 use peerage_core::store::{DiskError, DiskOp, IoId, ReadId};
 use peerage_core::time::Now;
 use rand::RngExt as _;
@@ -30,7 +31,7 @@ use crate::scenario::{Place, Scenario};
 use crate::trace::Lane;
 use crate::trace::payload::{self, Details, Facts};
 use disk_events::Disks;
-use faults::{Operator, Planner};
+use faults::{Aims, Operator, Planner};
 use links::Links;
 
 /// Maximum delay before a shard's turn; inputs that arrive meanwhile share that turn.
@@ -53,6 +54,7 @@ pub struct World {
     /// The application that drives the clients in place of the random workload.
     pub(crate) driver: Option<Driver>,
     pub(crate) operator: Operator,
+    aims: Aims,
     pub(crate) truth: GroundTruth,
     pub(crate) puts: WriteObserver,
     /// The Paxos promises that acceptors have sent.
@@ -90,6 +92,7 @@ impl World {
             clients,
             driver: None,
             operator: Operator::default(),
+            aims: Aims::new(),
             truth: GroundTruth::new(&env),
             puts: WriteObserver::default(),
             promises: Promises::default(),
@@ -289,7 +292,9 @@ impl World {
         let Some(process) = &mut self.hosts[place].process else { return };
         self.env.tally.events += 1;
         let mut effects = std::mem::take(&mut self.effects);
-        act(process, now, &mut effects);
+        for point in marks::during(|| act(process, now, &mut effects)) {
+            self.on_point(place, point);
+        }
         for effect in effects.drain(..) {
             // Drop the effects of a process that has stopped. Also hide a clone's state from the
             // oracles: its disk will be discarded, and the host's own restored.
@@ -351,6 +356,7 @@ impl World {
                 self.puts.on_durable(&mut self.env, &mut self.truth, (place, pid, shard, seq));
             }
             Effect::Recovered(damage, clocks) => {
+                self.hosts[place].lost_unnamed = damage.unnamed;
                 self.puts.on_recovered(&mut self.truth, (place, pid), &damage, &clocks);
                 recovery::check_replay(&mut self.truth, &self.hosts, place, &damage, &clocks);
                 self.truth.on_replayed(place);

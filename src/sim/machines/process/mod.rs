@@ -451,6 +451,11 @@ impl Process {
         running.lanes.iter_mut().map(review).collect()
     }
 
+    /// The primary that this node follows.
+    pub(crate) fn primary(&self) -> Option<NodeId> {
+        self.running.as_ref()?.lanes[0].worker.shard().replication()?.primary
+    }
+
     pub(crate) fn gauges(&self) -> Option<&Gauges> {
         Some(&self.running.as_ref()?.gauges)
     }

@@ -110,6 +110,8 @@ pub struct Violation {
 /// All writes of a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
+    /// If set, the ids of the only invariants that still apply.
+    pub(crate) checked_only: Option<&'static [&'static str]>,
     writes: BTreeMap<WriteId, Write>,
     events: BTreeMap<Event, Minted>,
     keys: BTreeMap<Key, Facts>,
@@ -685,6 +687,9 @@ impl History {
 
     /// Records a violation that another oracle found.
     pub fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
+        if self.checked_only.is_some_and(|ids| !ids.iter().any(|id| invariant.starts_with(id))) {
+            return;
+        }
         let at_us = self.now_us;
         self.violations.push(Violation { invariant, key: key.clone(), text, at_us });
     }

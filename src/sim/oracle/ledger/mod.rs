@@ -474,6 +474,21 @@ impl Ledger {
             .collect()
     }
 
+    /// Where a disk has the records of one kind.
+    pub(crate) fn newest_first(
+        &self,
+        place: Place,
+        is_wanted: &dyn Fn(&InspectedKind) -> bool,
+    ) -> Vec<(FileName, Range<u64>)> {
+        let mut by_lsn = BTreeMap::new();
+        for (file, segment_file) in self.segment_files_of(place) {
+            for found in segment_file.records.iter().filter(|found| is_wanted(&found.contents)) {
+                by_lsn.insert(found.lsn, (file, found.offset..found.offset + found.length));
+            }
+        }
+        by_lsn.into_values().rev().collect()
+    }
+
     /// The records of the last commit group that a node appended: file, offset, length.
     pub(crate) fn all_last(&self, place: Place) -> Vec<(FileName, u64, u64)> {
         let Some((file, segment_file)) = self.newest_of(place) else { return Vec::new() };

@@ -3,6 +3,9 @@
 //! This one table serves `sim list-faults`, the scenario file parser and the docs. Random runs use
 //! all of its faults.
 
+use peerage_core::marks;
+
+use super::aim::BLOWS;
 use super::disk::Unsynced;
 use super::{
     BadWrite, ClientFault, CrashKind, Death, DirectoryOps, DiskFault, Fault, LinkFault, NodeFault,
@@ -143,6 +146,13 @@ pub const CATALOGUE: &[Kind] = &[
         area: Area::Process,
         does: "pauses a node for a while",
         fields: &[NODE, SPAN],
+    },
+    Kind {
+        name: "aim",
+        area: Area::Process,
+        does: "takes a node down, pauses it or cuts it off for a while, as soon as it reaches a \
+             coverage point; `sim run --coverage` names such points",
+        fields: &[NODE, ("point", Shape::Word(marks::NAMES)), ("how", Shape::Word(BLOWS)), SPAN],
     },
     Kind {
         name: "clock",

@@ -1,11 +1,13 @@
 //! The faults that a scenario can name, as plain data. `world/faults/` draws and injects them.
 
+mod aim;
 mod catalogue;
 mod disk;
 mod ring;
 
 pub use self::ring::RingStep;
 use super::Place;
+pub(crate) use aim::{Aim, Blow};
 pub use catalogue::{Area, CATALOGUE, Kind, Part, Shape};
 pub use disk::{BadWrite, CrashKind, Death, DirectoryOps, DiskFault, RotTarget, Unsynced};
 

@@ -1,6 +1,6 @@
 //! An operator's actions, such as ring changes, with their names in scenario files.
 
-use super::Part;
+use super::{Aim, Part};
 
 /// A ring change that concerns the node of its step, or a fault of that node that the exhaustive
 /// `NodeFault` has no variant for.
@@ -36,11 +36,15 @@ pub enum RingStep {
     MemoryStaysFull,
     /// The running node gets this memory budget in MiB, and this repair rate in KiB a second.
     Reload(u64, u64),
+    /// A fault waits for the node to reach a coverage point. Only scenario files can make one.
+    #[doc(hidden)]
+    Aim(Aim),
 }
 
 impl RingStep {
     pub(super) fn parts(self) -> (&'static str, Vec<Part>) {
         match self {
+            Self::Aim(aim) => ("aim", aim.parts()),
             Self::Join => ("join", Vec::new()),
             Self::Remove => ("remove", Vec::new()),
             Self::Replace => ("replace", Vec::new()),
@@ -62,6 +66,7 @@ impl RingStep {
 
     pub(super) fn of_parts(name: &str, parts: &[Part]) -> Option<Self> {
         Some(match (name, parts) {
+            ("aim", parts) => Self::Aim(Aim::of_parts(parts)?),
             ("join", []) => Self::Join,
             ("remove", []) => Self::Remove,
             ("replace", []) => Self::Replace,
@@ -82,6 +87,7 @@ impl RingStep {
 
     pub(crate) fn describe(self) -> String {
         match self {
+            Self::Aim(aim) => format!("is to fail once {}", aim.point),
             Self::Join => String::from("joins the cluster"),
             Self::Remove => String::from("is to be removed"),
             Self::Replace => String::from("loses its disk and is replaced"),

@@ -108,6 +108,7 @@ pub(super) fn probability_text(per_million: u32) -> String {
 
 /// `; did you mean ...?` with the closest known word, or else a list of all of them.
 pub(super) fn hint(word: &str, known: &[&str]) -> String {
+    const LISTED_MAX: usize = 150;
     // No known word is near a longer one, and the distance takes quadratic time.
     let word = &word[..word.floor_char_boundary(100)];
     let nearest = known.iter().min_by_key(|candidate| distance(word, candidate));
@@ -115,6 +116,7 @@ pub(super) fn hint(word: &str, known: &[&str]) -> String {
         Some(nearest) if distance(word, nearest) <= word.len().max(3) / 3 => {
             format!("; did you mean `{nearest}`?")
         }
+        Some(nearest) if known.len() > LISTED_MAX => format!("; the nearest is `{nearest}`"),
         Some(_) => format!("; expected one of {}", known.join(", ")),
         None => String::new(),
     }

@@ -212,6 +212,13 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Whether, after all other checks, most replicas of two large collections are lost during a
     // catch-up and removed by force.
     setting("random", "disaster", ANY, |o| Slot::Flag(&mut o.log.extras.disaster)),
+    // Whether a run without a `disaster` ends with corruption of any record, even of a control
+    // record or of every copy of a key (W7).
+    setting("random", "corruption", ANY, |o| Slot::Flag(&mut o.log.extras.corruption)),
+    // Whether such a run ends with crashes and power losses at durability `interval` or `os` (W8).
+    setting("random", "lax_durability", ANY, |o| Slot::Flag(&mut o.log.extras.lax_durability)),
+    // Whether links of a minority are cut or clogged for 13.5 s at a time, also in ring changes.
+    setting("random", "broken_minority", ANY, |o| Slot::Flag(&mut o.log.extras.broken_minority)),
     // Whether a further client compares the health of nodes with what its requests get (HC1, HC2).
     setting("random", "health_checks", ANY, |o| Slot::Flag(&mut o.log.extras.health_checks)),
     // Whether the founders' disks or memory fill up late in the run, and the newcomers then join.
@@ -271,6 +278,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "upgrade_every", EVERY, |o| Slot::Time(&mut o.log.extras.upgrade_every_us)),
     // Mean time between faults: a running node gets another memory budget and repair rate.
     setting("random", "reload_every", EVERY, |o| Slot::Time(&mut o.log.extras.reload_every_us)),
+    // Mean time between faults: a node fails at the instant when it reaches a rare coverage point.
+    setting("random", "aim_every", EVERY, |o| Slot::Time(&mut o.log.extras.aim_every_us)),
     // Mean time between faults: a node stops gracefully and restarts.
     setting("random", "stop_every", EVERY, |o| Slot::Time(&mut o.log.extras.stop_every_us)),
     // Mean time between faults: for 10 to 14 s one node has a full disk, a stuck disk or full

@@ -451,7 +451,7 @@ impl Reader {
         for (name, shape) in kind.fields {
             let part = match (fields.take(name), shape) {
                 (Some(value), _) => self.part(parser, *shape, value),
-                (None, Shape::Word(words)) => Some(Part::Word(words[0])),
+                (None, Shape::Word(words)) if *name != "point" => Some(Part::Word(words[0])),
                 (None, _) => fields.need(parser, name).and(None),
             };
             parts.push(part);

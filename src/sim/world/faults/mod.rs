@@ -1,9 +1,11 @@
 //! Fault injection. [`Planner`] draws the faults of a run, and [`World::on_fault`] routes each to
 //! the part that it affects.
 
+mod aimed;
 mod client;
 mod disk;
 pub(crate) mod growth;
+mod minority;
 mod network;
 pub(crate) mod operator;
 mod planned;
@@ -26,6 +28,7 @@ use crate::machines::host::ActiveDiskFaults;
 use crate::oracle::catch_up::CatchUp;
 use crate::scenario::faults::{Fault, LinkFault, NodeFault, RingStep};
 use crate::trace::payload;
+pub(super) use aimed::Aims;
 pub(crate) use operator::Operator;
 pub(crate) use planner::Planner;
 
@@ -70,6 +73,11 @@ impl World {
 
     /// Returns whether the fault has taken effect. One that is only armed is counted when it does.
     pub(crate) fn on_fault(&mut self, fault: Fault) -> bool {
+        // Aiming leaves no trace, because a random run learns of the step only when it strikes.
+        if let Fault::Node(place, NodeFault::Ring(RingStep::Aim(aim))) = fault {
+            self.aims.arm(place, aim);
+            return false;
+        }
         let text = format!("{fault:?}");
         self.env.trace.note(self.env.now_us, None, "fault", text.as_bytes(), || text.clone());
         self.env.trace.explain(|| payload::fault(&fault));

@@ -97,6 +97,7 @@ impl Operator {
             | RingStep::Stop
             | RingStep::FullMemory(_)
             | RingStep::Reload(..)
+            | RingStep::Aim(_)
             | RingStep::DiskStaysFull
             | RingStep::MemoryStaysFull
             | RingStep::LoseSite

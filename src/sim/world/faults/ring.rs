@@ -33,6 +33,7 @@ impl World {
             RingStep::Upgrade | RingStep::Stop | RingStep::FullMemory(_) | RingStep::Reload(..)
         );
         match step {
+            RingStep::Aim(aim) => self.aims.arm(place, aim),
             RingStep::Stop => self.begin_stop(place),
             RingStep::FullMemory(span_us) => self.fill_memory(place, span_us),
             RingStep::DiskStaysFull => self.keep_full(place, Resource::Disk),
