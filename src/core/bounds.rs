@@ -52,8 +52,20 @@ macro_rules! bounds {
 
 bounds! {
     // Restored, cloned and lost disks.
+    /// How long a starting node, which may be a clone, waits for silent members. Then it serves,
+    /// unless it was started with `--restored`, and reports a rollback that it learns of later.
+    RollbackCheck = "rollback_check_ms", 50, 2_000;
+    /// How long a member may keep another's WAL position only in memory. If it crashes meanwhile,
+    /// it cannot reveal a rollback by that much, which `--restored` does not rely on.
+    PeerPositionsStored = "peer_positions_stored_ms", 200, 5_000;
+    /// Below feature level 6, how long a replica that has lost its locks delays the quorum writes
+    /// that need it. A transaction that takes half as long to lock its keys checks them again.
+    LostLocks = "lost_locks_ms", 1_000, crate::limits::PREPARE_MS_MAX;
 
     // Layouts.
+    /// The layouts that a node keeps. One that has missed more skips the gap only on the word of a
+    /// node that it can tell was not removed.
+    LayoutsKept = "layouts_kept", 2, 32;
 
     // Request ids and retries.
     /// How long a replica remembers a client's request id, or its fence. The outcome of a write

@@ -552,8 +552,8 @@ pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
 /// that it moves to another partition may have [`BATCH_BYTES_MAX`].
 pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
-/// How long a replica that has lost its data delays quorum writes that need it, in milliseconds. A
-/// transaction across partitions that takes half as long to lock its keys checks them once more.
+/// How long a replica that has lost its data delays quorum writes that need it, in milliseconds.
+/// From feature level 6 on, it does so until it has rebuilt their partition.
 pub(crate) const PREPARE_MS_MAX: u64 = 3_000;
 /// The unfinished transactions across partitions that one partition records. Further ones are
 /// refused as overloaded.

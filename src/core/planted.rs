@@ -261,6 +261,12 @@ bugs! {
     AvailableNeedsMajority = "available-needs-majority",
     /// A restored node ends its rollback check when only other sites have answered. Q1.
     RollbackCheckedByOtherSite = "rollback-checked-by-other-site",
+    /// Any majority of the members clears a restored node, even without its fellow replicas. Q1.
+    RollbackClearedByWrongMajority = "rollback-cleared-by-wrong-majority",
+    /// A node that was started with `--restored` trusts its disk when its peers are silent. Q1.
+    RestoredFlagIgnored = "restored-flag-ignored",
+    /// A node that has served from a restored disk names no partitions at risk. I2.
+    LateRollbackUnreported = "late-rollback-unreported",
     /// The leader of a log keeps the lead although its disk is full or stalled. V2.
     LogLeaderNeverYields = "log-leader-never-yields",
     /// A new leader does not look for the result of a coordinator's first attempt. L1.

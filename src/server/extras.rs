@@ -17,6 +17,8 @@ const BOOTSTRAP_DELAY_MS: u64 = 2_000;
 pub struct Extras {
     /// How the node bootstraps or joins a cluster.
     pub cluster: cluster::Options,
+    /// Whether the operator says that the data directory was restored from an older copy.
+    pub is_restored: bool,
     /// The node's site; `None` = `default`.
     pub site: Option<String>,
     /// The port at which clients reach the node, if it is not the one that it listens on.
@@ -52,6 +54,7 @@ impl Default for Extras {
         cluster.bootstrap_delay_ms = BOOTSTRAP_DELAY_MS;
         Self {
             cluster,
+            is_restored: false,
             site: None,
             advertise_port: None,
             advertise_cluster_port: None,

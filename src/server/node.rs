@@ -36,7 +36,7 @@ use super::client::per_address::Failures;
 use super::client::rdb::RdbTransfers;
 use super::data_dir::files::Files;
 use super::data_dir::token_history::TokenHistory;
-use super::data_dir::{Directory, DirectoryError};
+use super::data_dir::{Directory, DirectoryError, restored};
 use super::exposure::{Exposure, advertised_host, is_host_name};
 use super::extras::Extras;
 use super::fault_injection::Injection;
@@ -262,7 +262,12 @@ impl Node {
         self.spawn("log", move |shared| wal::run(shared, wal, elsewhere))
     }
 
-    fn start_shards(&mut self, found: Recovered, extras: &Extras) -> Result<(), StartError> {
+    fn start_shards(
+        &mut self,
+        found: Recovered,
+        extras: &Extras,
+        is_restored: bool,
+    ) -> Result<(), StartError> {
         let shards = self.shared.shard_count();
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
         for (index, shard) in (0..).zip(found.shards) {
@@ -286,6 +291,7 @@ impl Node {
             let config = ShardConfig { shard, shards, seed, sync, recovered, hint_bytes };
             let mut core = Shard::new(config);
             core.set_loss_fingerprint(found.damage.fingerprint());
+            core.set_restored(is_restored);
             core.set_segment_bytes(self.shared.config.segment_bytes);
             core.set_content_check_pause_ms(Some(limits::CONTENT_CHECK_PAUSE_MS));
             core.set_redirect(extras.redirect);
@@ -370,6 +376,7 @@ pub impl Node {
             config.node_id.as_deref(),
             &addresses.advertised(addresses.client_port),
         )?;
+        let restored = restored::open(&config.data_dir, extras.is_restored)?;
         let name = directory.identity.name.clone();
         let shards = shard_count(&config);
         let mut wal = open_wal(&config, &directory, shards, clock)?;
@@ -382,6 +389,7 @@ pub impl Node {
         let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
         let is_empty = clocks.all(PartitionClock::is_empty);
         cluster.set_empty(is_empty);
+        cluster.set_restored(restored);
         let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
         let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;
         for name in config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
@@ -405,7 +413,7 @@ pub impl Node {
             _directory: directory,
         };
         node.start_wal(wal)?;
-        node.start_shards(recovered, extras)?;
+        node.start_shards(recovered, extras, restored.is_some())?;
         node.start_index(extras)?;
         node.start_control(cluster, addresses.sockets, may_be_stray)?;
         if let Some(http) = &node.http {
@@ -488,6 +496,14 @@ pub fn check_settings(
 ) -> Result<(), StartError> {
     check(config)?;
     check_optional_ports(config, extras)?;
+    if extras.is_restored && config.data_dir.join("identity").try_exists().is_ok_and(|it| !it) {
+        let text = format!(
+            "--restored needs the data directory of a node, and {} is none; nothing was changed. \
+             Restore it first, or start an empty node with --replace",
+            config.data_dir.display()
+        );
+        return Err(StartError::BadConfig { text });
+    }
     check_site(config, extras).map_err(|text| StartError::BadConfig { text })?;
     exposure(config, options).check(config)?;
     load_tls(extras, &advertised_host(config)?)?;

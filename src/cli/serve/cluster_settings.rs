@@ -51,6 +51,12 @@ pub(crate) struct ClusterSettings {
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
     auto_replace: Option<bool>,
+    /// The data directory was restored from a snapshot: serve and vote for a partition only after
+    /// rebuilding it from all its other replicas. Give it for one start
+    #[arg(long, env = "PEERAGE_RESTORED", hide_env_values = true)]
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    restored: Option<bool>,
     /// What a new cluster is to Redis clients; give every node the same [default: cluster]
     #[arg(long, value_name = "MODE", env = "PEERAGE_REDIS_MODE", hide_env_values = true)]
     pub(super) redis_mode: Option<RedisMode>,
@@ -110,7 +116,7 @@ pub(crate) struct Requested {
 
 impl ClusterSettings {
     /// The names of these settings in the file.
-    pub(super) const KEYS: [&str; 11] = [
+    pub(super) const KEYS: [&str; 12] = [
         "redis_mode",
         "sentinel_port",
         "redis_cluster_port",
@@ -122,6 +128,7 @@ impl ClusterSettings {
         "auto_join",
         "replace",
         "auto_replace",
+        "restored",
     ];
 
     /// Sets in `extras` whatever was given.
@@ -140,6 +147,7 @@ impl ClusterSettings {
         set(&mut extras.advertise_cluster_port, self.advertise_cluster_port);
         set(&mut extras.sentinel_port, self.sentinel_port);
         set(&mut extras.redis_cluster_port, self.redis_cluster_port);
+        extras.is_restored = self.restored.unwrap_or(extras.is_restored);
         let options = &mut extras.cluster;
         set(&mut options.bootstrap_expect, self.bootstrap_expect);
         options.allow_bootstrap = self.allow_bootstrap.unwrap_or(options.allow_bootstrap);

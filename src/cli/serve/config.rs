@@ -73,6 +73,7 @@ pub(in crate::cli) fn effective(loaded: &Loaded) -> Result<Map<String, Value>, F
         "site": extras.site,
         "replace": cluster.replace,
         "auto_replace": cluster.auto_replace,
+        "restored": extras.is_restored,
         "mode": cluster.mode,
         "redis_mode": loaded.requested.redis_mode.map(crate::cli::serve::RedisMode::name),
         "peers": modes.peers,

@@ -187,6 +187,12 @@ pub enum Capability {
     ScriptTraces,
     /// A member reports which replicas lack writes from an outage.
     LaggingReplicas,
+    /// A member reports the partitions that it served before it learned of its rollback.
+    RollbackReports,
+    /// A voter that has lost its promises answers a ballot that needs every acceptor.
+    UnanimousBallots,
+    /// A replica that has lost its locks treats every key as locked until it has recovered them.
+    UntimedLockRecovery,
 }
 
 impl Capability {
@@ -277,7 +283,12 @@ impl Capability {
             | Self::HandoverSkipsFullOwners
             | Self::ClaimedEvents
             | Self::PortAdvertisements => 5,
-            Self::AvailableBuckets | Self::ScriptTraces | Self::LaggingReplicas => 6,
+            Self::AvailableBuckets
+            | Self::LaggingReplicas
+            | Self::ScriptTraces
+            | Self::RollbackReports
+            | Self::UnanimousBallots
+            | Self::UntimedLockRecovery => 6,
         }
     }
 

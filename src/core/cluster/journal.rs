@@ -4,8 +4,9 @@
 //! with a format number. Invariant: a message that depends on a record carries its [`Seq`] and is
 //! sent only once that record is durable.
 //!
-//! At every feature level, [`Unheard`] follows the epoch in its record unless it is empty. Earlier
-//! releases ignore those bytes, and drop them when they store the epoch of their own start.
+//! At every feature level, [`Unheard`] and [`Bypassed`] follow the epoch in its record unless they
+//! are empty. Earlier releases ignore the bytes that they do not know, and drop them when they
+//! store the epoch of their own start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use serde::{Deserialize, Serialize};
 
 use super::membership::gossip::Moved;
 use super::membership::rollback::RebuildState;
-use super::membership::witnesses::Unheard;
+use super::membership::witnesses::{Bypassed, Unheard};
 use super::message::{Ballot, NodePosition, Refusal};
 use super::{ClusterId, ControlRecord, Layout, Output};
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::cluster::{LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6};
 use crate::ordering::OrderBy;
 use crate::seq::Seq;
 
-/// Number of layouts that a node retains. A node that missed more changes skips the gap. Smaller in
-/// tests, so that they reach the limit.
-pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { 32 };
+/// Number of slots for layouts. Smaller in tests, so that they reach the limit.
+pub(crate) const CHAIN_LINKS_MAX: u64 = if cfg!(test) { 4 } else { Bound::LayoutsKept.real() };
 
 pub(crate) const FORMAT: u8 = 2;
 /// The format of a record that holds a level-5 layout. The encoding is the same, but an earlier
@@ -66,6 +67,7 @@ pub(crate) struct AcceptorRecord {
 pub(crate) struct Recovered {
     pub(crate) epoch: Option<u32>,
     pub(crate) unheard: Unheard,
+    pub(crate) bypassed: Bypassed,
     pub(crate) acceptor: Option<AcceptorRecord>,
     pub(crate) join_target: Option<ClusterId>,
     pub(crate) rebuild: RebuildState,
@@ -98,11 +100,17 @@ impl Journal {
         self.durable = self.durable.max(upto.min(self.newest));
     }
 
-    pub(crate) fn store_epoch(&mut self, epoch: u32, unheard: &Unheard, out: &mut Output) -> Seq {
+    pub(crate) fn store_epoch(
+        &mut self,
+        epoch: u32,
+        unheard: &Unheard,
+        bypassed: &Bypassed,
+        out: &mut Output,
+    ) -> Seq {
         if unheard.is_empty() {
             self.write(SLOT_EPOCH, &epoch, out)
         } else {
-            self.write(SLOT_EPOCH, &(epoch, unheard), out)
+            self.write(SLOT_EPOCH, &(epoch, unheard, bypassed), out)
         }
     }
 
@@ -183,6 +191,8 @@ impl Recovered {
                     recovered.epoch = Some(decode(slot, body)?);
                     (_, recovered.unheard) =
                         decode::<(u32, Unheard)>(slot, body).unwrap_or_default();
+                    (_, _, recovered.bypassed) =
+                        decode::<(u32, Unheard, Bypassed)>(slot, body).unwrap_or_default();
                 }
                 SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
                 SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
@@ -241,11 +251,12 @@ mod tests {
         let member = (NodeId([1; 16]), WalPosition { since: 2, records: 3 });
         for unheard in [Unheard::new(), Unheard::from([member])] {
             let mut out = Output::default();
-            Journal::default().store_epoch(300, &unheard, &mut out);
+            let bypassed = unheard.keys().map(|&node| (node, 2)).collect();
+            Journal::default().store_epoch(300, &unheard, &bypassed, &mut out);
             let ControlRecord { slot, body } = out.records.remove(0).1;
             assert_eq!((body[0], postcard::from_bytes::<u32>(&body[1..])), (2, Ok(300)));
             let read = Recovered::read(&BTreeMap::from([(slot, body)])).unwrap();
-            assert_eq!((read.epoch, read.unheard), (Some(300), unheard));
+            assert_eq!((read.epoch, read.unheard, read.bypassed), (Some(300), unheard, bypassed));
         }
     }
 }

@@ -291,6 +291,7 @@ pub enum Message {
         /// The proposer's ballot.
         ballot: Ballot,
         /// The founders of a new bootstrap, if no node is known to have accepted one yet.
+        /// In a later epoch, the acceptors of a ballot that needs all of them.
         fresh_birth: Option<BTreeSet<NodeId>>,
     },
     /// Paxos phase 1b: the acceptor's promise.

@@ -49,6 +49,8 @@ pub use layout::{
 pub(crate) use membership::clocks::ClockReport;
 pub use membership::facts::GOSSIP_MS_DEFAULT;
 pub use membership::identity::{Settings, node_id};
+pub use membership::restored::Restored;
+pub(crate) use membership::restored::late_rollback_warning;
 pub use membership::round_trips::RoundTrips;
 pub use membership::secret::{
     AuthError, AuthMessage, Claim, Exchange, Next, Nonce, Proof, SECRET_BYTES, Secret,
@@ -84,6 +86,7 @@ use membership::handshake::Handshakes;
 use membership::identity::next_epoch;
 use membership::join::Joins;
 use membership::rollback::RollbackDetector;
+use membership::witnesses::Witnesses;
 use publisher::Publisher;
 use ring::{NextLink, RingView};
 
@@ -256,7 +259,7 @@ impl Cluster {
                 records,
                 recovered.epoch.map_or(generation, |last| last + 1)..generation,
                 recovered.peer_positions,
-                recovered.unheard,
+                Witnesses::new(recovered.unheard, recovered.bypassed),
                 now.mono,
             ),
             gossip: Gossip::new(recovered.moved, now.mono),
@@ -294,7 +297,11 @@ impl Cluster {
         self.propose_changes();
         self.with_rollback(RollbackDetector::on_tick);
         if self.rollback.can_recover_vote(&self.cx) && self.consensus.is_idle(now.mono) {
-            self.consensus.recover_vote(&mut self.cx);
+            let outcome = self.consensus.recover_vote(&mut self.cx);
+            self.on_outcome(outcome);
+        }
+        if self.rollback.restored().is_some() {
+            self.follow_restore();
         }
         self.gossip.on_tick(&mut self.cx);
         self.detector.on_tick(&mut self.cx, &mut self.gossip.facts);
@@ -361,6 +368,16 @@ impl Cluster {
         let cx = &self.cx;
         let is_silent = cx.member_count() == 1 && !self.bootstrap.seeds.silent(cx).is_empty();
         self.with_rollback(|rollback, cx| rollback.await_seed(cx, is_silent));
+    }
+
+    /// Spreads the partitions at risk, and notices when a restored directory is complete again.
+    fn follow_restore(&mut self) {
+        self.rollback.at_risk().clone_into(&mut self.gossip.own_at_risk);
+        if let (Some(report), Some(layout)) = (&self.gossip.own_report, self.cx.chain.layout())
+            && report.is_complete(layout)
+        {
+            self.rollback.on_shards_complete(&self.cx);
+        }
     }
 
     /// Sends the heartbeats that are due, and closes dead links.

@@ -1,7 +1,10 @@
 //! Routes each input and each message to the part of the control plane that handles it.
 
+use std::collections::BTreeSet;
+
 use super::layout::consensus::{Consensus, Outcome};
 use super::membership::rollback::RollbackDetector;
+use super::message::Ballot;
 use super::ring::{JoinOptions, RingView};
 use super::{Cluster, Hello, Input, Message};
 use crate::causality::NodeId;
@@ -103,19 +106,14 @@ impl Cluster {
             Message::LayoutPull { from_epoch } => cx.send_layouts(from, from_epoch),
             Message::LayoutPush { asked_from, chain } => self.on_chain(from, asked_from, &chain),
             Message::PaxPrepare { instance, ballot, fresh_birth } => {
-                if self.may_vote(from, instance) {
-                    let consents = self.consensus.acceptor().accepted.is_some()
-                        || fresh_birth
-                            .is_none_or(|birth| self.bootstrap.consents(&self.cx, &birth));
-                    self.consensus.on_prepare(&mut self.cx, from, ballot, consents);
-                }
+                self.on_prepare(from, instance, ballot, fresh_birth);
             }
             Message::PaxPromise { instance, ballot, accepted } => {
                 let outcome = self.consensus.on_promise(cx, from, instance, ballot, accepted);
                 self.on_outcome(outcome);
             }
             Message::PaxAccept { ballot, layout } => {
-                if self.may_vote(from, layout.epoch) {
+                if self.may_vote(from, layout.epoch, self.consensus.unanimous == Some(ballot)) {
                     self.consensus.on_accept(&mut self.cx, from, ballot, layout);
                 }
             }
@@ -149,20 +147,41 @@ impl Cluster {
         }
     }
 
+    fn on_prepare(
+        &mut self,
+        from: NodeId,
+        instance: u64,
+        ballot: Ballot,
+        all: Option<BTreeSet<NodeId>>,
+    ) {
+        if !self.may_vote(from, instance, all.is_some()) {
+            return;
+        }
+        if all.is_some() {
+            self.consensus.unanimous = self.consensus.unanimous.max(Some(ballot));
+        }
+        let consents = instance > 1
+            || self.consensus.acceptor().accepted.is_some()
+            || all.is_none_or(|founders| self.bootstrap.consents(&self.cx, &founders));
+        self.consensus.on_prepare(&mut self.cx, from, ballot, consents);
+    }
+
     /// Whether this node votes on the epoch `instance` now.
-    fn may_vote(&mut self, from: NodeId, instance: u64) -> bool {
+    fn may_vote(&mut self, from: NodeId, instance: u64, is_unanimous: bool) -> bool {
         let is_free = match self.cx.chain.newest() {
             // A node that has asked to join a cluster may already be a member of it.
             None => self.bootstrap.join_target().is_none(),
-            Some(link) if link.layout.voters.contains(&self.cx.me) => self.rollback.may_vote(),
-            // A non-voter takes part only in unanimous ballots, so the other acceptors remember any
-            // promise that it has lost.
+            Some(link) if link.layout.voters.contains(&self.cx.me) && !is_unanimous => {
+                self.rollback.may_vote()
+            }
+            // In a unanimous ballot, the other acceptors supply any promise that this one has lost.
+            // A non-voter is asked in no other.
             Some(_) => !self.rollback.is_checking(),
         };
         Consensus::is_acceptor(&mut self.cx, from, instance) && is_free
     }
 
-    fn on_outcome(&mut self, outcome: Option<Outcome>) {
+    pub(super) fn on_outcome(&mut self, outcome: Option<Outcome>) {
         match outcome {
             Some(Outcome::Chosen(layout)) => self.on_chosen(&layout),
             Some(Outcome::VoteRecovered) => self.rollback.on_vote_recovered(&mut self.cx),

@@ -3,7 +3,7 @@
 use super::membership::versions::check_protocol;
 use super::message::{Ballot, WalPosition};
 use super::ring::{Command, Plan, RingView, Room, ShardReport, Status};
-use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests};
+use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests, Restored};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
 use crate::time::{ClockCheck, ClockRange, Mono};
@@ -114,6 +114,18 @@ pub impl Cluster {
     /// Says whether the node has never stored a write. Without this call it counts as having data.
     fn set_empty(&mut self, is_empty: bool) {
         self.handshakes.stray.set_empty(&mut self.cx, is_empty);
+    }
+
+    /// Says what the data directory is marked as. Call it before the first step.
+    fn set_restored(&mut self, restored: Option<Restored>) {
+        if let Some(restored) = restored {
+            self.rollback.set_restored(restored);
+        }
+    }
+
+    /// The mark that the data directory must have before the output of a step is carried out.
+    fn restored(&self) -> Option<Restored> {
+        self.rollback.restored()
     }
 
     /// What the shards must refuse, if the node is a stray. It changes only with the view.

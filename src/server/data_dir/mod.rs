@@ -5,12 +5,14 @@
 //! | `LOCK` | locked while a process uses the directory; its text names the process |
 //! | `identity` | the node's key pair and name |
 //! | `token-history` | the digests of the access tokens that the node has accepted, if any |
+//! | `RESTORED`, `RESTORED-TOO-LATE` | the directory is an old copy, and is not rebuilt yet |
 //! | `log/` | the log engine's files |
 //! | `index/` | the search index, which is derived from the log |
 
 pub(super) mod files;
 mod handles;
 pub(super) mod identity;
+pub(super) mod restored;
 pub(super) mod token_history;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};

@@ -335,6 +335,9 @@ fn ring_changes(out: &mut Exposition, shared: &Shared, ring: Option<&Status>) {
     out.gauge("peerage_ring_replicas", "The copies that each key should have.", wanted);
     let help = "The fewest complete copies of any key on reachable nodes.";
     out.gauge("peerage_ring_copies", help, u64::from(ring.copies));
+    let at_risk = ring.members.iter().map(|member| member.at_risk.len()).sum::<usize>();
+    let help = "Partitions that members served from a restored or copied disk before they knew.";
+    out.gauge("peerage_rollback_partitions_at_risk", help, at_risk);
     out.gauge("peerage_ring_change_running", "1 during a ring change.", ring.change.is_some());
     let help = "1 while a ring change waits for an operator.";
     out.gauge("peerage_ring_change_blocked", help, !ring.waits_for.is_empty());

@@ -39,6 +39,7 @@ use super::operator::{AnswerSender, PendingCommands};
 use super::shard::Mail;
 use crate::client::per_address::Origin;
 use crate::client::reject::Rejections;
+use crate::data_dir::restored;
 use crate::log_target::log;
 use crate::os::notsent_lowat;
 use crate::peer::links::{Link, Peers};
@@ -442,7 +443,14 @@ impl Control {
     pub(crate) fn step(self: &Rc<Self>, input: Input) {
         let mut output = self.output.borrow_mut();
         let now = self.shared.clock.now();
+        let old_mark = self.cluster.borrow().restored();
         self.cluster.borrow_mut().step(now, input, &mut output);
+        let mark = self.cluster.borrow().restored();
+        if mark != old_mark
+            && let Err(error) = restored::store(&self.shared.config.data_dir, mark)
+        {
+            log!(WARN, "{error}; add --restored to the next start of this node");
+        }
         if !output.records.is_empty() {
             self.shared.wal.put_control(std::mem::take(&mut output.records));
         }

@@ -10,6 +10,7 @@ use crate::causality::NodeId;
 use crate::cluster::message::CODE_MEMORY_LOST;
 use crate::cluster::ring::RingView;
 use crate::cluster::{Cluster, Layout, Message, Refusal};
+use crate::marks::sometimes;
 
 impl Cluster {
     /// Announces and adopts a layout that this node's ballot has just decided. Gossip spreads it to
@@ -68,10 +69,17 @@ impl Cluster {
         let known = &self.cx.chain;
         let is_trusted =
             known.lists(from) || !self.cx.links.iter().any(|(node, _)| known.lists(node));
-        if first_epoch > next && !(is_trusted && known.may_skip_to(newest, from)) {
-            return;
-        }
         if first_epoch > next {
+            if !is_trusted {
+                return;
+            }
+            if !known.may_skip_to(newest, from, self.rollback.is_better_informed(from)) {
+                let text = "ignored newer layouts from a node that may have been removed by force; \
+                            if every member that this node knows is gone, empty its data directory \
+                            and let it join again";
+                return self.cx.warn_once(&Refusal::new(CODE_MEMORY_LOST, text));
+            }
+            sometimes!("a node skipped layouts that no member had kept");
             let text =
                 format!("layouts {next} to {} are no longer stored on any node", first_epoch - 1);
             self.cx.out.info(text);

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::cluster::Layout;
 use crate::cluster::journal::{CHAIN_LINKS_MAX, Journal};
@@ -64,7 +65,8 @@ impl Chain {
     pub(crate) fn append(&mut self, layout: Arc<Layout>, seq: Seq, journal: &Journal) {
         let hash = layout.hash();
         self.links.push_back(Link { layout, hash, seq });
-        while u64::try_from(self.links.len()).is_ok_and(|length| length > CHAIN_LINKS_MAX) {
+        let kept = Bound::LayoutsKept.get().min(CHAIN_LINKS_MAX);
+        while u64::try_from(self.links.len()).is_ok_and(|length| length > kept) {
             self.drop_oldest(1, journal);
         }
     }
@@ -83,10 +85,17 @@ impl Chain {
     ///
     /// A member that joined during the gap counts too, because every earlier one may be gone. But
     /// if its layout lists a removed node, it is from the other side of a forced removal. That
-    /// shows only while a link from before the removal is kept.
-    pub(crate) fn may_skip_to(&self, layout: &Layout, from: NodeId) -> bool {
+    /// shows only while a link from before the removal is kept. So a chain that lacks its first
+    /// link believes a stranger only if that `knows_later_state` of this node than its disk holds.
+    pub(crate) fn may_skip_to(
+        &self,
+        layout: &Layout,
+        from: NodeId,
+        knows_later_state: bool,
+    ) -> bool {
         let is_fork = layout.roles.keys().any(|&node| self.has_removed(node));
-        self.lists(from) || layout.roles.contains_key(&from) && !is_fork
+        let can_tell = self.hash_of(1).is_some() || knows_later_state;
+        self.lists(from) || layout.roles.contains_key(&from) && !is_fork && can_tell
     }
 
     /// The links from `epoch` on, as far as they are kept.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rand::RngExt;
 
 use super::paxos::{Proposal, Vote, VoteOutcome};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::journal::AcceptorRecord;
 use crate::cluster::message::{Ballot, CODE_MEMORY_LOST};
@@ -44,6 +45,8 @@ pub(crate) struct Consensus {
     failures: u32,
     /// The highest round seen.
     round: u64,
+    /// The highest ballot that has said that it needs all its acceptors.
+    pub(crate) unanimous: Option<Ballot>,
 }
 
 /// How a ballot of this node has succeeded.
@@ -135,10 +138,19 @@ impl Consensus {
     /// Starts a ballot that recovers this node's lost Paxos state. Every majority that included a
     /// forgotten vote also includes one of the voters asked here, and they promise to reject older
     /// ballots. So any chosen value is among their answers, and no older ballot can still succeed.
-    pub(crate) fn recover_vote(&mut self, cx: &mut Context) {
+    ///
+    /// If that fails, other voters may have lost their state too, so the next ballot asks them all.
+    pub(crate) fn recover_vote(&mut self, cx: &mut Context) -> Option<Outcome> {
         let current = cx.chain.layout().expect("only a member has a vote");
-        let proposal = Proposal::recover(self.next_ballot(cx), current, cx.me);
+        let mut proposal = Proposal::recover(self.next_ballot(cx), current, cx.me);
+        if proposal.acceptors.is_empty() {
+            return Some(Outcome::VoteRecovered);
+        }
+        if self.failures > 0 && proposal.acceptors.iter().all(|&node| cx.links.reaches(node)) {
+            proposal = proposal.needing_all();
+        }
         self.begin(cx, proposal, false);
+        None
     }
 
     fn next_ballot(&mut self, cx: &Context) -> Ballot {
@@ -161,15 +173,17 @@ impl Consensus {
         let Some((proposal, _)) = &self.current else { return };
         let (instance, ballot) = (proposal.instance, proposal.ballot);
         let (nodes, layout) = proposal.unanswered();
-        let request = if let Some(layout) = layout.cloned() {
-            Message::PaxAccept { ballot, layout }
-        } else {
-            let members = proposal.acceptors.clone();
-            let fresh_birth = self.is_new_bootstrap.then_some(members);
-            Message::PaxPrepare { instance, ballot, fresh_birth }
-        };
         for node in nodes {
-            cx.send(node, request.clone());
+            let request = if let Some(layout) = layout.cloned() {
+                Message::PaxAccept { ballot, layout }
+            } else {
+                let names_acceptors = self.is_new_bootstrap
+                    || proposal.is_unanimous
+                        && cx.node_supports(node, Capability::UnanimousBallots) == Some(true);
+                let fresh_birth = names_acceptors.then(|| proposal.acceptors.clone());
+                Message::PaxPrepare { instance, ballot, fresh_birth }
+            };
+            cx.send(node, request);
         }
     }
 

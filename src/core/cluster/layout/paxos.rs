@@ -73,6 +73,8 @@ pub(crate) struct Proposal {
     own: Option<Arc<Layout>>,
     /// Whether the ballot only runs phase 1, to recover lost acceptor state.
     is_recovery: bool,
+    /// Whether the ballot needs every acceptor that is left, so that those without a vote answer.
+    pub(crate) is_unanimous: bool,
     stage: BallotStage,
 }
 
@@ -121,8 +123,12 @@ impl Proposal {
 
     /// The ballot of a forced change, which every one of the surviving `voters` must accept.
     pub(crate) fn unanimous(ballot: Ballot, voters: BTreeSet<NodeId>, own: Arc<Layout>) -> Self {
-        let needed = voters.len();
-        Self::new(own.epoch, ballot, voters, needed, Some(own))
+        Self::new(own.epoch, ballot, voters, 0, Some(own)).needing_all()
+    }
+
+    /// The same ballot, which needs every acceptor. It learns all that any of them remembers.
+    pub(crate) fn needing_all(self) -> Self {
+        Self { needed: self.acceptors.len(), is_unanimous: true, ..self }
     }
 
     /// A ballot with which `me` recovers the acceptor state that it lost.
@@ -152,7 +158,16 @@ impl Proposal {
     ) -> Self {
         assert!(own.as_ref().is_none_or(|own| own.epoch == instance));
         let stage = BallotStage::Preparing(BTreeMap::new());
-        Self { instance, ballot, acceptors, needed, own, is_recovery: false, stage }
+        Self {
+            instance,
+            ballot,
+            acceptors,
+            needed,
+            own,
+            is_recovery: false,
+            is_unanimous: false,
+            stage,
+        }
     }
 
     /// The acceptors that have not answered in the current phase, and the value if that is phase 2.

@@ -41,13 +41,22 @@ pub(crate) struct Gossip {
     pub(crate) own_report: Option<Report>,
     /// What the shell has last measured, which is published with the report.
     pub(crate) own_room: Option<Room>,
+    /// The partitions that this node served after a rollback, which are published with it too.
+    pub(crate) own_at_risk: Vec<PartitionId>,
     moved: Moved,
     next_round: Mono,
 }
 
 impl Gossip {
     pub(crate) fn new(moved: Moved, now: Mono) -> Self {
-        Self { facts: Facts::default(), own_report: None, own_room: None, moved, next_round: now }
+        Self {
+            facts: Facts::default(),
+            own_report: None,
+            own_room: None,
+            own_at_risk: Vec::new(),
+            moved,
+            next_round: now,
+        }
     }
 
     pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {
@@ -102,6 +111,7 @@ impl Gossip {
         let layout = cx.chain.layout().filter(|layout| layout.supports(Capability::RingReports));
         if let (Some(report), Some(layout)) = (&mut self.own_report, layout) {
             report.room = self.own_room;
+            report.at_risk.clone_from(&self.own_at_risk);
             self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
         }
     }

@@ -3,7 +3,7 @@
 //! far its WAL has grown, and at every handshake a peer replies with the last position that it
 //! knew. `witnesses.rs` keeps that comparison valid while the WAL grows.
 //!
-//! After a start, the node runs this check until enough members have answered.
+//! After a start, the node runs this check until enough members have answered (`clearance.rs`).
 //! Meanwhile it mints no dots, counts towards no read and does not vote. If a peer knew a later
 //! position, the node takes a new epoch and rebuilds its partitions from the other replicas. The
 //! check then waits for all members, because any of them may know a higher forgotten epoch. A node
@@ -16,9 +16,11 @@
 //! Invariant: a [`WalPosition`] reported to peers is durable on that disk, unless the disk was
 //! replaced. The hazard is described in Riak's issue `riak_kv` 679; the remedy is ours.
 //!
-//! Members store each other's positions when a node starts, and then every five seconds. So if all
-//! of them crash, they may not notice a restore from a snapshot of the last seconds before the
-//! crash.
+//! The check is only a safety net. It gives up on silent members, or no node could restart beside
+//! a dead one. Positions are reported each second and stored every five, and starts that die before
+//! their epoch record lengthen the WAL unnoticed. A node that is told of the restore depends on
+//! none of this, and always rebuilds (`restored.rs`). One that learns of its loss after the check
+//! stops, and reports the partitions at risk.
 //!
 //! # Cloned nodes
 //!
@@ -27,7 +29,8 @@
 //! stops when it meets the original, or after being refused for 3 s. The process that started first
 //! always continues, even if the clone linked first during a network partition. A clone that
 //! reaches no node continues alone after two seconds, under a random epoch far ahead, so that its
-//! dots cannot collide with the original's.
+//! dots cannot collide with the original's. If a member has admitted a clone, the original reports
+//! that like a late rollback, and rebuilds at its next start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -35,28 +38,25 @@ use std::ops::{Range, RangeInclusive};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
-use super::identity;
-use super::witnesses::{Unheard, Witnesses};
+use super::restored::{Restored, held_partitions, late_rollback_warning};
+use super::witnesses::Witnesses;
+use super::{clearance, identity};
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::cluster::layout::paxos::Proposal;
 use crate::cluster::message::{CODE_IDENTITY_IN_USE, CODE_MEMORY_LOST, NodePosition, WalPosition};
-use crate::cluster::{Context, LayoutSitesExt, Message, Refusal, RollbackStatus};
+use crate::cluster::{Context, Message, Refusal, RollbackStatus};
+use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::time::Mono;
 
-/// How long a starting node waits for silent members, in milliseconds. They may be gone for good,
-/// and most disks have lost nothing.
-const CHECK_MS: u64 = 2_000;
 /// How many epochs to skip when it is unknown which ones were used. The first peer to answer may
 /// have missed this node's latest starts, and a clone of the disk may be skipping epochs in the
 /// same second.
 const EPOCHS_AHEAD: RangeInclusive<u32> = 1 << 10..=1 << 16;
 /// Minimum interval between reports of this node's WAL position, in milliseconds.
 const REPORT_INTERVAL_MS: u64 = 1_000;
-/// Minimum interval between writes of the peers' WAL positions to disk, in milliseconds. A peer's
-/// new epoch and its first position in that epoch are written at once.
-const STORE_INTERVAL_MS: u64 = 5_000;
 /// Minimum growth of a peer's WAL before its position is persisted again. Persisting writes a
 /// record too, so idle nodes would otherwise keep each other writing forever.
 const STORE_RECORDS_MIN: u64 = 16;
@@ -78,15 +78,25 @@ pub(crate) struct RebuildState {
 #[expect(clippy::struct_excessive_bools, reason = "each is a separate reason to wait")]
 pub(crate) struct RollbackDetector {
     rebuild: RebuildState,
-    /// The WAL position at startup, and now.
+    /// The WAL position that recovery found.
+    on_disk: WalPosition,
+    /// The WAL position at startup or at the beginning of a rebuild, and now.
     at_start: WalPosition,
     current: WalPosition,
     /// The epochs between the last one on this disk and that of this start.
     skipped: Range<u32>,
-    /// A member has seen this node in one of those, so the disk has forgotten a start.
+    /// A member has seen this node in one of those or in a later one, so the disk has forgotten a start.
     has_lost_start: bool,
     /// This start has found a rollback.
     has_found_loss: bool,
+    /// What the shell must keep in the data directory.
+    restored: Option<Restored>,
+    /// No rebuild has begun since `restored` was set.
+    must_rebuild: bool,
+    /// The partitions that this node served before it learned of a rollback.
+    at_risk: Vec<PartitionId>,
+    /// The members that knew a later position than the disk had at this start.
+    better_informed: BTreeSet<NodeId>,
     /// The deadline of the startup check; `None` once the check is over.
     until: Option<Mono>,
     /// A member reports that this node runs elsewhere, so draw no conclusion before `until`.
@@ -129,23 +139,28 @@ impl RollbackDetector {
         records: u64,
         skipped: Range<u32>,
         peers: BTreeMap<NodeId, NodePosition>,
-        unheard: Unheard,
+        witnesses: Witnesses,
         now: Mono,
     ) -> Self {
         let at_start = WalPosition { since: rebuild.since, records };
         Self {
             rebuild,
             at_start,
+            on_disk: at_start,
             current: at_start,
             skipped,
             has_lost_start: false,
             has_found_loss: false,
-            until: Some(now.plus_ms(CHECK_MS)),
+            restored: None,
+            must_rebuild: false,
+            at_risk: Vec::new(),
+            better_informed: BTreeSet::new(),
+            until: Some(now.plus_ms(Bound::RollbackCheck.get())),
             is_disputed: false,
             is_catching_up: false,
             awaits_seed: false,
             answered: BTreeSet::new(),
-            witnesses: Witnesses::new(unheard),
+            witnesses,
             remembered: NodePosition::default(),
             stored: peers.clone(),
             peers,
@@ -163,6 +178,53 @@ impl RollbackDetector {
     pub(crate) fn on_start(&mut self, cx: &mut Context) {
         self.witnesses.on_start(cx, self.at_start);
         cx.generation_seq = Some(self.witnesses.store_with_epoch(cx));
+        if self.restored == Some(Restored::TooLate) {
+            self.report_too_late(cx);
+        }
+    }
+
+    /// Makes the running check end in a rebuild, or else that of the next start.
+    pub(crate) fn set_restored(&mut self, restored: Restored) {
+        if planted(ExtraBug::RestoredFlagIgnored) {
+            return;
+        }
+        (self.restored, self.must_rebuild) = (self.restored.max(Some(restored)), true);
+    }
+
+    pub(crate) fn restored(&self) -> Option<Restored> {
+        self.restored
+    }
+
+    /// Ends the recovery of a restored directory, whose shards have nothing left to rebuild in the
+    /// newest layout. Only the recovered vote proves that this layout is current.
+    pub(crate) fn on_shards_complete(&mut self, cx: &Context) {
+        let is_rebuilt = !self.must_rebuild && !self.rebuild.is_rebuilding;
+        if is_rebuilt && self.may_vote() && cx.journal.is_durable(cx.journal.newest()) {
+            sometimes!("a restored node completed its recovery");
+            self.restored = None;
+        }
+    }
+
+    pub(crate) fn at_risk(&self) -> &[PartitionId] {
+        &self.at_risk
+    }
+
+    /// Whether `node` was a fellow member at a time that this disk has forgotten.
+    pub(crate) fn is_better_informed(&self, node: NodeId) -> bool {
+        self.better_informed.contains(&node)
+    }
+
+    fn report_too_late(&mut self, cx: &mut Context) {
+        if planted(ExtraBug::LateRollbackUnreported) {
+            return;
+        }
+        self.restored = Some(Restored::TooLate);
+        let held = held_partitions(cx);
+        if self.at_risk.is_empty() && !held.is_empty() {
+            let text = late_rollback_warning(cx.name(), &held);
+            cx.out.warn(text);
+            self.at_risk = held;
+        }
     }
 
     /// The status published to the shards.
@@ -212,7 +274,7 @@ impl RollbackDetector {
         let mine = if may_be_own { self.current } else { self.at_start };
         self.remembered.extent > mine
             || self.witnesses.show_loss(self.rebuild.since)
-            || self.has_lost_start && self.is_checking()
+            || self.has_lost_start
     }
 
     /// Records another member's position.
@@ -222,6 +284,10 @@ impl RollbackDetector {
         let before = self.stored.get(&node).copied().unwrap_or_default();
         let gained = known.extent.records.saturating_sub(before.extent.records);
         self.must_store |= gained >= STORE_RECORDS_MIN;
+        sometimes!(
+            "a peer's position waited to be stored",
+            self.must_store && now < self.next_store
+        );
         if (known.generation, known.extent.since) != (before.generation, before.extent.since) {
             self.starting.insert(node);
             self.store_soon(now);
@@ -304,8 +370,12 @@ impl RollbackDetector {
         reported: NodePosition,
     ) {
         self.remembered.raise_to(reported);
-        self.has_lost_start |= self.skipped.contains(&reported.generation);
-        self.answered.insert(from);
+        // A member that has answered before can have learned a later epoch only from a clone.
+        self.has_lost_start |= self.skipped.contains(&reported.generation)
+            || reported.generation > cx.generation && self.witnesses.is_unheard(from);
+        if self.answered.insert(from) && reported.extent > self.on_disk {
+            self.better_informed.insert(from);
+        }
         self.witnesses.on_answer(from, reported.extent);
         self.check(cx);
         self.report_to(cx, from);
@@ -373,56 +443,62 @@ impl RollbackDetector {
         if planted(Bug::ZombieIncarnation) && (is_rolled_back || is_behind) {
             return self.end_check(cx);
         }
-        if is_checking && (is_rolled_back || is_behind) {
-            self.begin_rebuild(cx);
-        } else if is_behind {
-            // Only a clone of this disk can have started later, and the reported position may be
-            // the clone's.
-            let text = "a copy of this node's data directory has run elsewhere, and the members \
-                        consider that copy newer; restart this node to supersede it";
-            return cx.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text));
+        if self.witnesses.show_served_loss() {
+            self.report_too_late(cx);
+        }
+        if is_checking {
+            if is_rolled_back || is_behind {
+                self.begin_rebuild(cx);
+            }
+            if self.has_enough_answers(cx) {
+                self.end_check(cx);
+            }
+        } else if is_behind && !self.has_lost_start {
+            self.on_superseded(cx);
         } else if is_rolled_back {
-            sometimes!("a rollback was detected after the startup check");
-            let text = "this node's data directory is older than what the other members know of \
-                        it, and they were unreachable at startup; restart the node to rebuild it \
-                        from them";
-            return cx.refuse(Refusal::new(CODE_MEMORY_LOST, text));
+            self.stop_for_rebuild(cx);
         }
-        if self.has_enough_answers(cx) {
-            self.end_check(cx);
+    }
+
+    /// A member has taken a clone for this node, which lacks whatever the clone has acknowledged.
+    fn on_superseded(&mut self, cx: &mut Context) {
+        sometimes!("a node learned that a member had admitted its clone");
+        self.must_rebuild = true;
+        self.report_too_late(cx);
+        let text = "a copy of this node's data directory has run elsewhere, and the members \
+                    consider that copy newer; restart this node to supersede it";
+        cx.warn_once(&Refusal::new(CODE_IDENTITY_IN_USE, text));
+    }
+
+    fn stop_for_rebuild(&mut self, cx: &mut Context) {
+        sometimes!("a rollback was detected after the startup check");
+        self.set_restored(Restored::InTime);
+        // A start that has rebuilt served nothing stale, and only needs a higher epoch.
+        if !self.has_found_loss {
+            self.report_too_late(cx);
         }
+        let text = "this node's data directory is older than what the other members know of it, \
+                    and they were unreachable at startup; restart the node to rebuild it from them";
+        cx.refuse(Refusal::new(CODE_MEMORY_LOST, text));
     }
 
     fn has_enough_answers(&self, cx: &Context) -> bool {
-        let Some(link) = cx.chain.newest() else { return false };
-        let peers = link.layout.roles.len().saturating_sub(1);
-        if self.has_found_loss {
-            return link
-                .layout
-                .roles
-                .keys()
-                .all(|node| *node == cx.me || self.answered.contains(node));
+        let Some(layout) = cx.chain.layout() else { return false };
+        let mut silent =
+            layout.roles.keys().filter(|&node| *node != cx.me && !self.answered.contains(node));
+        if self.has_found_loss || self.must_rebuild {
+            return silent.next().is_none() && !self.awaits_seed;
         }
-        // Enough members to intersect every majority, so one knows of anything that a majority
-        // stored.
-        let enough = link.layout.roles.len() - link.layout.roles.len() / 2;
-        let answered = &self.answered;
-        let waits = cx
-            .links
-            .iter()
-            .any(|(node, _)| link.layout.roles.contains_key(&node) && !answered.contains(&node));
-        // While a site is cut off, only its own members learn how far this node has come.
-        let site = link.layout.members_of(link.layout.site_of(cx.me));
-        let enough_nearby = site.len().saturating_sub(1).min(site.len() - site.len() / 2);
-        let mut has_nearby = !link.layout.has_sites()
-            || site.iter().filter(|node| answered.contains(node)).count() >= enough_nearby;
-        if planted(ExtraBug::RollbackCheckedByOtherSite) {
-            has_nearby = true;
-        }
-        answered.len() >= peers.min(enough) && has_nearby && !waits && !self.awaits_seed
+        silent.all(|&node| cx.links.peer(node).is_none())
+            && !self.awaits_seed
+            && clearance::is_cleared(layout, cx.me, &self.answered)
     }
 
     fn end_check(&mut self, cx: &mut Context) {
+        if self.must_rebuild && self.is_checking() {
+            sometimes!("a restored node rebuilt although no member had revealed its loss");
+            self.begin_rebuild(cx);
+        }
         cx.changed |= self.until.take().is_some();
     }
 
@@ -442,13 +518,13 @@ impl RollbackDetector {
         self.at_start = WalPosition { since: rebuild.since, records };
         self.current = self.at_start;
         cx.journal.store_rebuild_state(rebuild, &mut cx.out);
-        let text = "this node's data directory is older than what the other members know of it: \
-                    it was wiped or restored from a backup. Rebuilding from the other members; \
-                    until that finishes, this node serves none of its data and does not vote";
+        let text = "this node's data directory was wiped or restored from a backup. Rebuilding \
+                    from the other members; this node serves and votes for a partition only once \
+                    it has heard from its other replicas";
         if !std::mem::replace(&mut self.has_found_loss, true) {
             cx.out.warn(text);
         }
-        (self.skipped, self.has_lost_start) = (0..0, false);
+        (self.skipped, self.has_lost_start, self.must_rebuild) = (0..0, false, false);
     }
 
     /// Switches to an unused epoch. Links are reset, because peers learn the epoch from the
@@ -481,11 +557,15 @@ impl RollbackDetector {
         }
         if is_timed_out && self.is_checking() {
             sometimes!("the rollback check timed out");
-            if self.answered.is_empty() {
+            if self.answered.is_empty() && !self.must_rebuild {
+                sometimes!("a node that no member had answered went on alone");
                 // A clone of this disk may have started in the same second without anyone noticing.
                 self.begin_epoch(cx);
             }
             self.end_check(cx);
+        }
+        if self.status() == RollbackStatus::Whole {
+            self.witnesses.bypass_silent(cx, self.rebuild.since);
         }
         if self.may_report(cx) && now >= self.next_report && self.reported != self.current {
             self.next_report = now.plus_ms(REPORT_INTERVAL_MS);
@@ -500,7 +580,7 @@ impl RollbackDetector {
             self.witnesses.settle(cx, own);
         }
         if now >= self.next_store && std::mem::take(&mut self.must_store) {
-            self.next_store = now.plus_ms(STORE_INTERVAL_MS);
+            self.next_store = now.plus_ms(Bound::PeerPositionsStored.get());
             self.stored.clone_from(&self.peers);
             cx.journal.store_peer_positions(&self.stored, &mut cx.out);
         }
@@ -509,7 +589,8 @@ impl RollbackDetector {
     /// Judges a node that has just received its first layouts. `has_consented` says whether it
     /// remembers that it accepted the bootstrap or asked to join.
     pub(crate) fn on_first_layout(&mut self, cx: &mut Context, has_consented: bool) {
-        let mut is_rolled_back = !has_consented || self.is_rolled_back(cx.generation);
+        let mut is_rolled_back =
+            !has_consented || self.must_rebuild || self.is_rolled_back(cx.generation);
         if planted(Bug::ZombieIncarnation) {
             is_rolled_back = false;
         }
@@ -524,7 +605,7 @@ impl RollbackDetector {
     /// Ends the startup check of a node that has just bootstrapped or joined. No peer can know a
     /// later state of it.
     pub(crate) fn skip_check(&mut self) {
-        self.until = None;
+        self.until.take_if(|_| !self.must_rebuild);
     }
 
     /// When the next timer is due. `next_ballot` is when this node may start a ballot.
@@ -545,6 +626,9 @@ impl RollbackDetector {
         }
         let Some(layout) = cx.chain.layout() else { return false };
         let voters = &layout.voters;
+        if *voters == [cx.me] {
+            return cx.links.iter().all(|(_, peer)| peer.hello.layout_epoch <= layout.epoch);
+        }
         let reached = voters.iter().filter(|&&node| cx.links.reaches(node)).count();
         reached >= Proposal::needed_to_recover(voters.len())
     }

@@ -17,11 +17,15 @@ use crate::seq::Seq;
 
 /// For each member whose answer is outstanding, the furthest position that it may rightly know.
 pub(crate) type Unheard = BTreeMap<NodeId, WalPosition>;
+/// The unheard members without whose answer this node has served, each with the epoch of the node's
+/// last rebuild at that time.
+pub(crate) type Bypassed = BTreeMap<NodeId, u32>;
 
 /// The members that may still reveal a rollback of this node.
 #[derive(Debug)]
-pub(super) struct Witnesses {
+pub(crate) struct Witnesses {
     unheard: Unheard,
+    bypassed: Bypassed,
     /// The positions that unheard members have since reported for this node, until they are judged.
     answers: BTreeMap<NodeId, WalPosition>,
     /// The newest record of `unheard`.
@@ -29,8 +33,8 @@ pub(super) struct Witnesses {
 }
 
 impl Witnesses {
-    pub(super) fn new(unheard: Unheard) -> Self {
-        Self { unheard, answers: BTreeMap::new(), stored: Seq(0) }
+    pub(crate) fn new(unheard: Unheard, bypassed: Bypassed) -> Self {
+        Self { unheard, bypassed, answers: BTreeMap::new(), stored: Seq(0) }
     }
 
     /// Awaits an answer from every other member.
@@ -45,8 +49,26 @@ impl Witnesses {
 
     /// Stores the epoch and the unheard members in one record, so that no crash separates them.
     pub(super) fn store_with_epoch(&mut self, cx: &mut Context) -> Seq {
-        self.stored = cx.journal.store_epoch(cx.generation, &self.unheard, &mut cx.out);
+        self.bypassed.retain(|node, _| self.unheard.contains_key(node));
+        self.stored =
+            cx.journal.store_epoch(cx.generation, &self.unheard, &self.bypassed, &mut cx.out);
         self.stored
+    }
+
+    pub(super) fn is_unheard(&self, node: NodeId) -> bool {
+        self.unheard.contains_key(&node)
+    }
+
+    /// Records that the node serves although some members are silent. A loss that one of them
+    /// reveals is then found too late, even if that happens during a later start.
+    pub(super) fn bypass_silent(&mut self, cx: &mut Context, since: u32) {
+        let before = self.bypassed.len();
+        for &node in self.unheard.keys().filter(|node| !self.answers.contains_key(node)) {
+            self.bypassed.entry(node).or_insert(since);
+        }
+        if self.bypassed.len() > before {
+            self.store_with_epoch(cx);
+        }
     }
 
     pub(super) fn on_answer(&mut self, from: NodeId, remembered: WalPosition) {
@@ -58,9 +80,17 @@ impl Witnesses {
 
     /// Whether an answer shows a loss that the rebuild of epoch `since` does not cover.
     pub(super) fn show_loss(&self, since: u32) -> bool {
-        self.answers
-            .iter()
-            .any(|(node, position)| position.since >= since && *position > self.unheard[node])
+        self.answers.keys().any(|&node| self.shows_loss(node, since))
+    }
+
+    /// Whether an answer shows a loss with which the node has served.
+    pub(super) fn show_served_loss(&self) -> bool {
+        self.bypassed.iter().any(|(&node, &since)| self.shows_loss(node, since))
+    }
+
+    fn shows_loss(&self, node: NodeId, since: u32) -> bool {
+        let answer = self.answers.get(&node);
+        answer.is_some_and(|position| position.since >= since && *position > self.unheard[&node])
     }
 
     /// Marks the answers as judged, and sends their members the report that was withheld.

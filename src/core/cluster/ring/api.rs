@@ -234,4 +234,7 @@ pub struct MemberStatus {
     /// Whether it is receiving writes from an outage, even one that it served through.
     #[serde(default)]
     pub is_being_repaired: bool,
+    /// The partitions that it served from a restored or copied disk before that was found out.
+    #[serde(default)]
+    pub at_risk: Vec<PartitionId>,
 }

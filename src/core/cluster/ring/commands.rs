@@ -62,6 +62,9 @@ impl RingView<'_> {
             Err(_) if is_forced => {
                 forced_voters = Some(self.survivors(now, &next)?);
             }
+            Ok(()) if is_forced && self.may_lack_votes(now) => {
+                forced_voters = self.survivors(now, &next).ok();
+            }
             Err(refusal) if !plan.is_noop => return Err(refusal),
             Ok(()) | Err(_) => {}
         }

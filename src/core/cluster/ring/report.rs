@@ -33,6 +33,8 @@ pub struct Report {
     pub(in crate::cluster) room: Option<Room>,
     /// The members that lack writes of a partition of this one, which may be among them.
     pub(super) lagging: BTreeMap<NodeId, Lag>,
+    /// The partitions that the member served before it learned of its rollback.
+    pub(in crate::cluster) at_risk: Vec<PartitionId>,
 }
 
 /// The state of a member that has missed writes.
@@ -64,6 +66,7 @@ enum ObstacleForm {
     Behind,
     WithRoom(Obstacle, Room),
     WithLagging(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>),
+    WithRisk(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>, Vec<PartitionId>),
 }
 
 /// What keeps a member from doing its part in a ring change or in its logs. The first two variants
@@ -126,6 +129,11 @@ impl Report {
         self.pending == 0 && self.obstacle != Obstacle::HoldsHints
     }
 
+    /// Whether the member has every partition that this layout gives it.
+    pub(in crate::cluster) fn is_complete(&self, layout: &Layout) -> bool {
+        self.epoch == layout.ring_epoch() && self.rebuilding() == 0
+    }
+
     pub(super) fn is_full(&self) -> bool {
         matches!(self.obstacle, Obstacle::DiskFull | Obstacle::MemoryFull)
     }
@@ -150,8 +158,10 @@ impl Report {
         let mut lagging = self.lagging.clone();
         let may_send = layout.supports(Capability::LaggingReplicas);
         lagging.retain(|_, lag| may_send && *lag != Lag::Unreachable);
+        let has_risks = layout.supports(Capability::RollbackReports);
         Self {
             lagging,
+            at_risk: if has_risks { self.at_risk.clone() } else { Vec::new() },
             obstacle: if is_known { self.obstacle } else { Obstacle::None },
             room: self.room.filter(|_| layout.supports(Capability::RoomReports)),
             ..self.clone()
@@ -170,19 +180,25 @@ impl Report {
     /// The approximate size of the encoded report.
     pub(in crate::cluster) fn bytes(&self) -> usize {
         let lagging = self.lagging.len() * size_of::<(NodeId, Lag)>();
-        16 + self.rebuilding.len() + lagging + self.room.map_or(0, |_| size_of::<Room>())
+        let partitions = self.rebuilding.len() + size_of_val(&self.at_risk[..]);
+        16 + partitions + lagging + self.room.map_or(0, |_| size_of::<Room>())
     }
 
     /// Whether a report from another node can be true.
     pub(in crate::cluster) fn is_valid(&self) -> bool {
-        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8) && self.lagging.len() <= NODES_MAX
+        self.rebuilding.len() <= usize::from(PARTITIONS_MAX / 8)
+            && self.lagging.len() <= NODES_MAX
+            && self.at_risk.len() <= usize::from(PARTITIONS_MAX)
+            && self.at_risk.iter().all(|id| id.0 < PARTITIONS_MAX)
     }
 }
 
 impl From<Report> for ReportForm {
     fn from(report: Report) -> Self {
-        let Report { epoch, pending, obstacle, leftover, rebuilding, room, lagging } = report;
+        let Report { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk } =
+            report;
         let obstacle = match (obstacle, room) {
+            _ if !at_risk.is_empty() => ObstacleForm::WithRisk(obstacle, room, lagging, at_risk),
             _ if !lagging.is_empty() => ObstacleForm::WithLagging(obstacle, room, lagging),
             (_, Some(room)) => ObstacleForm::WithRoom(obstacle, room),
             (Obstacle::None, None) => ObstacleForm::None,
@@ -197,8 +213,12 @@ impl From<Report> for ReportForm {
 
 impl From<ReportForm> for Report {
     fn from(ReportForm { epoch, pending, obstacle, leftover, rebuilding }: ReportForm) -> Self {
-        let mut lagging = BTreeMap::new();
+        let (mut lagging, mut at_risk) = (BTreeMap::new(), Vec::new());
         let (obstacle, room) = match obstacle {
+            ObstacleForm::WithRisk(obstacle, room, members, partitions) => {
+                (lagging, at_risk) = (members, partitions);
+                (obstacle, room)
+            }
             ObstacleForm::WithLagging(obstacle, room, members) => {
                 lagging = members;
                 (obstacle, room)
@@ -210,7 +230,7 @@ impl From<ReportForm> for Report {
             ObstacleForm::MemoryFull => (Obstacle::MemoryFull, None),
             ObstacleForm::Behind => (Obstacle::Behind, None),
         };
-        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging }
+        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk }
     }
 }
 
@@ -241,6 +261,7 @@ mod tests {
                 rebuilding: vec![5],
                 room: Some(Room::default()),
                 lagging: [(NodeId([2; 16]), Lag::Repairing)].into(),
+                at_risk: vec![PartitionId(0)],
             };
             let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
             let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();

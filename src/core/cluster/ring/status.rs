@@ -27,8 +27,7 @@ impl RingView<'_> {
         let reports = |node: NodeId| {
             node == self.cx.me || layout.supports(Capability::RingReports) && self.cx.is_up(node)
         };
-        let is_whole =
-            |report: &Report| report.epoch == layout.ring_epoch() && report.rebuilding() == 0;
+        let is_whole = |report: &Report| report.is_complete(layout);
         let mut reporting = layout.roles.keys().copied().filter(|&node| reports(node));
         let is_whole = reporting.all(|node| self.report_of(node).is_some_and(is_whole))
             && !members.iter().any(|member| member.is_catching_up || member.is_being_repaired);
@@ -81,6 +80,7 @@ impl RingView<'_> {
             rebuilding: report.map_or(0, Report::rebuilding),
             is_catching_up: self.is_catching_up(layout, node),
             is_being_repaired: self.is_being_repaired(layout, node),
+            at_risk: self.at_risk(node).to_vec(),
             leftover: report.map_or(0, |report| report.leftover),
         }
     }

@@ -39,6 +39,25 @@ impl<'a> RingView<'a> {
         if node == self.cx.me { self.gossip.own_room } else { self.report_of(node)?.room }
     }
 
+    pub(super) fn at_risk(&self, node: NodeId) -> &[PartitionId] {
+        if node == self.cx.me {
+            return self.rollback.at_risk();
+        }
+        self.report_of(node).map(|report| &report.at_risk[..]).unwrap_or_default()
+    }
+
+    /// Whether the voters that answer are a majority only with some that may have lost their votes.
+    pub(super) fn may_lack_votes(&self, layout: &Layout) -> bool {
+        let has_vote = |&&node: &&NodeId| {
+            if node == self.cx.me {
+                return self.rollback.may_vote();
+            }
+            self.cx.is_up(node)
+                && self.report_of(node).is_none_or(|report| report.rebuilding() == 0)
+        };
+        layout.voters.iter().filter(has_vote).count() <= layout.voters.len() / 2
+    }
+
     /// Whether a peer has started, and has yet to say whether it found all of its data.
     pub(super) fn has_just_started(&self, node: NodeId) -> bool {
         let Some(peer) = self.cx.links.peer(node).filter(|_| self.cx.is_up(node)) else {

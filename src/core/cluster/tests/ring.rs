@@ -399,10 +399,15 @@ fn no_node_skips_a_gap_to_a_layout_with_a_member_that_it_knows_is_removed() {
     let with = without.with_new_members([(removed.node(), removed.role())].into());
     let [forked, offered] = [&with, &*without]
         .map(|layout| layout.with_new_members([(newcomer.node(), newcomer.role())].into()));
-    let chain = Chain::recovered(vec![Arc::new(with), without]);
-    assert!(!chain.may_skip_to(&forked, removed.node()));
-    assert!(!chain.may_skip_to(&forked, newcomer.node()));
-    assert!(chain.may_skip_to(&offered, newcomer.node()));
+    let chain = Chain::recovered(vec![Arc::new(with), Arc::clone(&without)]);
+    assert!(!chain.may_skip_to(&forked, removed.node(), true));
+    assert!(!chain.may_skip_to(&forked, newcomer.node(), true));
+    assert!(chain.may_skip_to(&offered, newcomer.node(), false));
+    // This chain has forgotten the removal, so a stranger needs evidence.
+    let chain = Chain::recovered(vec![Arc::new(without.successor())]);
+    assert!(!chain.may_skip_to(&forked, removed.node(), false));
+    assert!(chain.may_skip_to(&offered, newcomer.node(), true));
+    assert!(chain.may_skip_to(&offered, world.id(1), false));
 }
 
 #[test]

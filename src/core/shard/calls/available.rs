@@ -13,8 +13,8 @@
 //! Full replicas serve reads and miss writes. Where they are a majority, a read asks all replicas.
 //!
 //! A delete at `sloppy` uses the consensus log, which may leave it unknown instead of refusing it.
-//! So while a replica is missing, such a write first reads its key to find out whether the others
-//! are a working majority.
+//! So may any write that needs a replica which has lost its locks. While a replica is missing, a
+//! write therefore first reads its key to find out whether the others are a working majority.
 //!
 //! Without a majority a write asks for no hints, because a long outage uses up the room for them.
 //! Anti-entropy delivers it.
@@ -25,6 +25,7 @@ use super::Context;
 use crate::api::deadline::Deadline;
 use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext};
 use crate::causality::NodeId;
+use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::protocol::{Seq, Ticket, byte};
@@ -88,7 +89,7 @@ impl Context<'_> {
         let deadline = Deadline::after(self.now.mono, request.left_ms);
         let mut attempts =
             Attempts { is_degraded: false, probed: None, second: Some(at_one), deadline };
-        if let Some(place) = self.weakest_place(&request.op) {
+        if let Some((key, place)) = self.weakest_place(&request.op) {
             let is_write = request.op.is_write();
             let joint = self.view.joint_replicas(place.partition).filter(|_| is_write);
             let majority = Quorum::majority(&place.replica_set).joint_with(joint);
@@ -104,8 +105,7 @@ impl Context<'_> {
             }
             if is_write
                 && usable < place.replica_set.len()
-                && self.plan_internal(request) == Path::Log
-                && let Some(key) = request.op.key().cloned()
+                && (!attempts.is_degraded || self.plan_internal(request) == Path::Log)
             {
                 let (left_ms, variation) = (request.left_ms, Some(Variation::WithoutValues));
                 let probe =
@@ -130,14 +130,15 @@ impl Context<'_> {
             && self.view.layout().is_some_and(|layout| layout.partition_ids().any(is_full))
     }
 
-    /// The placement of the operation's key that has the fewest usable replicas.
-    fn weakest_place(&self, op: &Op) -> Option<KeyPlacement> {
+    /// The operation's key that has the fewest usable replicas, and its placement.
+    fn weakest_place(&self, op: &Op) -> Option<(Key, KeyPlacement)> {
         let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
         let keys = op.key().into_iter().chain(items.iter().map(|item| &item.key));
         let usable = |place: &KeyPlacement| {
             place.replica_set.iter().filter(|&&node| self.can_serve(node, op)).count()
         };
-        keys.filter_map(|key| self.view.place(key).ok()).min_by_key(usable)
+        let placed = keys.filter_map(|key| Some((key, self.view.place(key).ok()?)));
+        placed.min_by_key(|(_, place)| usable(place)).map(|(key, place)| (key.clone(), place))
     }
 
     /// Whether a request needs no consensus, and has not chosen its number of replicas.

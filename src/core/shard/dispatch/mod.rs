@@ -365,6 +365,11 @@ impl Shard {
         self.features.ownership.rebuilds.loss = loss;
     }
 
+    /// Says whether the data directory is marked as restored.
+    pub fn set_restored(&mut self, is_restored: bool) {
+        self.features.ownership.is_restored = is_restored;
+    }
+
     /// Gives the shard its part of the disk's reserve for catch-ups, which depends on the size of
     /// the WAL's segments.
     pub fn set_segment_bytes(&mut self, bytes: u64) {

@@ -29,6 +29,8 @@ pub(crate) struct Ownership {
     /// The partitions that have already been rebuilt since that loss.
     pub(crate) rebuilds: Rebuilds,
     loss: Option<DataLoss>,
+    /// The data directory is marked as restored, so its rebuild asks every other holder.
+    pub(crate) is_restored: bool,
     /// Partitions whose batch logs have not been read since the start.
     pub(crate) unrecovered: Vec<PartitionId>,
     /// The last dot minted in each partition that was given up, in case it comes back.
@@ -53,7 +55,16 @@ impl Ownership {
         rebuilds: Rebuilds,
     ) -> Self {
         let (unrecovered, minted, last_clocks) = Default::default();
-        Self { recovered, rebuilding, rebuilds, loss: None, unrecovered, minted, last_clocks }
+        Self {
+            recovered,
+            rebuilding,
+            rebuilds,
+            loss: None,
+            is_restored: false,
+            unrecovered,
+            minted,
+            last_clocks,
+        }
     }
 
     /// All events that the WAL claims of a partition that is not owned.
@@ -111,7 +122,9 @@ impl Ownership {
                 owned.forget(dot_log);
             }
         }
+        let asks_all = self.is_restored && self.loss.is_some_and(|loss| !loss.is_rebuilt);
         for owned in cx.partitions.iter_mut() {
+            owned.has_orphans |= asks_all && owned.is_rebuilding();
             owned.set_checking_rollback(view.recall == RollbackStatus::Asking);
         }
         cx.partitions.open(view.actor);

@@ -11,7 +11,7 @@ use crate::api::access::scope::AccessScope;
 use crate::api::conversion::Conversion;
 use crate::causality::NodeId;
 use crate::cluster::ring::Status;
-use crate::cluster::{ClockReport, Health, Layout, Phase};
+use crate::cluster::{ClockReport, Health, Layout, Phase, late_rollback_warning};
 use crate::hash::BucketId;
 use crate::limits::MEMORY_WARNING_PERCENT;
 use crate::ordering::CollectMap;
@@ -140,7 +140,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     };
     let layout = view.layout.as_deref();
     let owned = layout.map(|layout| layout.owned_by(view.me));
-    let mut notes = storage_notes(facts);
+    let mut notes = [rollback_notes(ring), storage_notes(facts)].concat();
     notes.extend(hint_note(facts).into_iter().chain(credentials::notes(facts)));
     notes.extend(layout.into_iter().flat_map(conversion_notes));
     notes.extend(facts.gauges.index.notes());
@@ -196,6 +196,12 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         add_site_reports(&mut status, facts);
     }
     put(out, &replication::describe(status, facts));
+}
+
+fn rollback_notes(ring: Option<&Status>) -> Vec<String> {
+    let members = ring.into_iter().flat_map(|ring| &ring.members);
+    let late = members.filter(|member| !member.at_risk.is_empty());
+    late.map(|member| late_rollback_warning(&member.name, &member.at_risk)).collect()
 }
 
 /// Adds to each of the `sites` how far it lags behind this node, and the traffic to it.

@@ -253,6 +253,7 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
                 "rebuilding": member.rebuilding,
                 "catching_up": member.is_catching_up || member.is_being_repaired,
                 "leftover": member.leftover,
+                "partitions_at_risk": member.at_risk,
             });
             extend(shown, more);
         }

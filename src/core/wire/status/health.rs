@@ -42,7 +42,7 @@ impl Readiness {
         };
         let absent = absent_members(view);
         let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
-        let worst = worst.or_else(|| slow_clock(view, gauges));
+        let worst = worst.or_else(|| slow_clock(view, gauges)).or_else(|| late_rollback(ring?));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
             return Self::failing(failure, absent, worst);
         }
@@ -162,6 +162,11 @@ pub(in crate::wire) fn ailments(
         };
         Some((condition, condition.describe(&place)))
     })
+}
+
+fn late_rollback(ring: &Status) -> Option<String> {
+    let member = ring.members.iter().find(|member| !member.at_risk.is_empty())?;
+    Some(format!("a rollback of node {} was found too late", member.name))
 }
 
 fn smallest_replica_set(layout: &Layout) -> usize {

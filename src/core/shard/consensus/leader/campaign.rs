@@ -50,14 +50,14 @@ impl Campaign {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        &Term { ballot, since, .. }: &Term,
+        &Term { ballot, .. }: &Term,
         broadcaster: &mut Broadcaster,
     ) -> Recovery {
         let is_due = broadcaster.due().is_none_or(|due| due <= env.now());
         let follows_loss = env.quorums.has_lost_majority()
             && env.cx.view.supports(Capability::SurvivorReconciliation)
             && self.votes().all(|(_, entry)| env.quorums.precedes_loss(entry.head.id.ballot));
-        if (!follows_loss || self.survivors.reconcile(env, ballot, since, is_due))
+        if (!follows_loss || self.survivors.reconcile(env, ballot, is_due))
             && let Some(mut entry) = self.first_entry(env, replica, ballot, is_due)
         {
             let mut has_torn_trees =

@@ -3,18 +3,18 @@
 //! The survivors may hold different pages of the last entries, and a page that arrived later would
 //! tear the trees again. So a candidate waits until all hold the same pages. The replica whose
 //! trees were whole last then leads, because it has every write that a level has promised.
+//!
+//! Silence says nothing about pages, so a survivor is awaited until it answers or is removed.
 
 use std::collections::BTreeMap;
 
 use crate::causality::NodeId;
+use crate::marks::sometimes;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::PAGE_BUCKET;
 use crate::shard::protocol::consensus::{Ballot, Body, Survivor};
+use crate::shard::replication::ring::transfer::is_dead;
 use crate::shard::view::Quorum;
-use crate::time::Mono;
-
-/// How long a candidate waits for a silent survivor, in milliseconds.
-const SILENCE_MS: u64 = 2_000;
 
 /// The reports of the other survivors.
 #[derive(Debug, Default)]
@@ -37,13 +37,7 @@ impl Survivors {
     }
 
     /// Whether the log may go on. If not and a poll `is_due`, exchanges the missing writes.
-    pub(super) fn reconcile(
-        &self,
-        env: &mut Env<'_, '_>,
-        ballot: Ballot,
-        since: Mono,
-        is_due: bool,
-    ) -> bool {
+    pub(super) fn reconcile(&self, env: &mut Env<'_, '_>, ballot: Ballot, is_due: bool) -> bool {
         let Some(own) = own_report(env) else { return false };
         let has_pages = own.has_pages || self.0.values().any(|survivor| survivor.has_pages);
         // A survivor that promised may have crashed since. If the first entry needs its vote, wait
@@ -51,7 +45,6 @@ impl Survivors {
         if has_pages && !Quorum::majority(env.quorums.current).is_reachable(env.cx.view) {
             return false;
         }
-        let is_patient = env.now().ms_since(since) < SILENCE_MS;
         let is_awaited = |node: &NodeId| {
             let differs = |other: &Survivor| {
                 !own.is_full && !own.events.includes(&other.events)
@@ -59,11 +52,12 @@ impl Survivors {
             };
             has_pages
                 && *node != env.me
-                && env.cx.view.reaches(*node)
-                && self.0.get(node).map_or(is_patient, differs)
+                && !is_dead(env.cx.view, *node)
+                && self.0.get(node).is_none_or(differs)
         };
         let awaited: Vec<NodeId> = env.quorums.current.iter().copied().filter(is_awaited).collect();
         for &node in awaited.iter().filter(|_| is_due) {
+            sometimes!("a log waited for a silent survivor", !self.0.contains_key(&node));
             let clock = env.owned().clock().clone();
             env.send(node, Body::CatchUp { clock });
             env.send(node, Body::Prepare { ballot });
@@ -77,8 +71,9 @@ impl Survivors {
         self.0.iter().all(|(&node, Survivor { whole: (_, is_whole), .. })| {
             *is_whole
                 || node == env.me
-                || !env.cx.view.reaches(node)
-                || env.anti_entropy.merge_keys(env.cx, (env.partition, node))
+                || is_dead(env.cx.view, node)
+                || env.cx.view.reaches(node)
+                    && env.anti_entropy.merge_keys(env.cx, (env.partition, node))
         })
     }
 
@@ -88,7 +83,7 @@ impl Survivors {
         let fit = self
             .0
             .iter()
-            .filter(|(node, survivor)| !survivor.is_full && env.cx.view.reaches(**node));
+            .filter(|(node, survivor)| !survivor.is_full && !is_dead(env.cx.view, **node));
         let (&node, best) = fit.max_by_key(|(_, survivor)| survivor.whole)?;
         (best.whole > own && node != env.me).then_some(node)
     }

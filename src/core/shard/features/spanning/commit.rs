@@ -4,9 +4,10 @@
 //! other attempt is prepared in all partitions at once, decided at its home, and then resolved. The
 //! client usually gets its reply before that last round, because reads of a locked key wait.
 //!
-//! A replica that has lost its disk makes up for its locks only for `PREPARE_MS_MAX`. So an attempt
-//! that was slow to prepare checks its keys once more when all are locked. That finds any plain
-//! write that was acknowledged before, and the client of a later one cannot read an old value.
+//! A replica that started below feature level 6 makes up for lost locks only for
+//! [`Bound::LostLocks`]. So an attempt that was slow to prepare checks its keys once more when all
+//! are locked. That finds any plain write that was acknowledged before, and the client of a later
+//! one cannot read an old value.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::{Fault, Reply};
+use crate::bounds::Bound;
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
-use crate::limits::PREPARE_MS_MAX;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
@@ -207,7 +208,7 @@ impl Commit {
             }
             // The other half is left for a decision that carries the home's part.
             CommitPhase::Preparing { since }
-                if cx.now.mono.ms_since(since) > PREPARE_MS_MAX / 2 =>
+                if cx.now.mono.ms_since(since) > Bound::LostLocks.get() / 2 =>
             {
                 self.recheck(cx, shared)
             }

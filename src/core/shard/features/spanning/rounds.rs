@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::Arrival;
 use crate::api::{Fault, FaultReason, Request};
+use crate::bounds::Bound;
 use crate::hash::PartitionId;
 use crate::limits::{
-    INTENT_PATIENCE_MS, PREPARE_MS_MAX, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, TIMEOUT_MS_MAX,
+    INTENT_PATIENCE_MS, SPANNING_QUEUE_MS_MAX, SPANNING_TIMEOUT_MS, TIMEOUT_MS_MAX,
     WRITE_TIMEOUT_MS,
 };
 use crate::shard::calls::log_requests::{copies_for, submit_step};
@@ -168,7 +169,7 @@ impl Rounds {
     fn patience_ms(&self, cx: &Context<'_>) -> u64 {
         let distance_ms = PATIENCE_ROUND_TRIPS * cx.latency.round_trips.longest_ms();
         // Up to two further rounds follow a slow prepare (`commit.rs`).
-        let rounds = if self.slowest_ms > PREPARE_MS_MAX / 2 { 4 } else { 2 };
+        let rounds = if self.slowest_ms > Bound::LostLocks.get() / 2 { 4 } else { 2 };
         let measured_ms = if self.attempt.number == 0 { 0 } else { rounds * self.slowest_ms };
         measured_ms.max(u64::from(INTENT_PATIENCE_MS) + distance_ms + self.allowance_ms())
     }

@@ -31,6 +31,8 @@ pub(crate) struct Locks {
     /// Until this time, a transaction that was prepared before this start may still be locking
     /// keys.
     pub(crate) unsure_until: Mono,
+    /// Whether that doubt outlasts `unsure_until`, for as long as the locks are not recovered.
+    pub(crate) stays_unsure: bool,
 }
 
 /// The locks of one intent.
@@ -185,7 +187,7 @@ impl Partition {
     /// Whether this replica may have forgotten a lock that a transaction still relies on.
     #[inline]
     pub(crate) fn may_lack_locks(&self, now: Mono) -> bool {
-        now < self.locks.unsure_until
+        (self.locks.stays_unsure || now < self.locks.unsure_until)
             && (self.locks.is_unread || self.doubt.is_total || !self.may(Duty::Vote))
     }
 }

@@ -118,7 +118,7 @@ pub(crate) struct Partition {
     revived: BTreeSet<Key>,
     /// While rebuilding: the replica has a version that lost its context and that the replicas
     /// asked so far do not know. Any other holder may be the only one that knows what that version
-    /// replaced.
+    /// replaced. A data directory that is marked as restored is assumed to have such versions.
     pub(crate) has_orphans: bool,
     /// A write that this replica had no room for, and a node that has the write.
     pub(crate) missed: Option<(Dot, NodeId)>,

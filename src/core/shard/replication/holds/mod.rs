@@ -10,8 +10,9 @@
 //!   answers [`Nack::Locked`] when the write is durable, and acknowledges it when the key is free.
 //!
 //! A replica that has lost its disk still acknowledges writes, although it has lost its locks too.
-//! It treats every key as locked for `PREPARE_MS_MAX`. By then a transaction that relied on this
-//! replica has locked all its keys, or will check them again (`features/spanning/commit.rs`).
+//! It treats every key as locked until it has recovered them. Below feature level 6 it does so only
+//! for `Bound::LostLocks`, and assumes that a transaction that relied on this replica has then
+//! locked all its keys, or will check them again (`features/spanning/commit.rs`).
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
 
@@ -80,6 +81,8 @@ pub(crate) fn wait_of_write(cx: &Context<'_>, partition: PartitionId, key: &Key)
     {
         return None;
     }
+    let is_overdue = may_lack_locks && cx.now.mono >= owned.locks.unsure_until;
+    sometimes!("a write met a replica that had been without its locks for long", is_overdue);
     Wait::new(owned, Keys::At(key.token), !may_lack_locks)
 }
 

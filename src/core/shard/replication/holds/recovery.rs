@@ -1,9 +1,9 @@
 //! Finds the locks of a partition that a shard has just taken over. Quorum reads wait until then.
 
 use crate::api::Capability;
+use crate::bounds::Bound;
 use crate::causality::Object;
 use crate::hash::{PartitionId, Token};
-use crate::limits::PREPARE_MS_MAX;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::replica::Lookup;
@@ -19,7 +19,8 @@ pub(crate) fn begin(cx: &mut Context<'_>, partition: PartitionId) {
     owned.locks.is_unread = true;
     // No transaction has relied on a new owner.
     if cx.view.serves(partition) {
-        owned.locks.unsure_until = cx.now.mono.plus_ms(PREPARE_MS_MAX);
+        owned.locks.unsure_until = cx.now.mono.plus_ms(Bound::LostLocks.get());
+        owned.locks.stays_unsure = cx.view.supports(Capability::UntimedLockRecovery);
     }
     read_ledger(cx, partition);
 }

@@ -312,14 +312,14 @@ fn one_replica_with_the_lock_delays_a_write() {
 }
 
 #[test]
-fn a_replica_that_lost_its_data_delays_writes_until_no_transaction_relies_on_it() {
+fn a_replica_that_lost_its_data_delays_writes_until_it_has_its_locks_again() {
     let mut world = cluster(3, 1);
     world.restart_rebuilding(5);
     world.cut.extend([(4, 5), (4, 6)]);
     let ticket = ask_patiently(&mut world, 6, set("7"));
-    pass(&mut world, PREPARE_MS_MAX - 100);
+    pass(&mut world, PREPARE_MS_MAX + 500);
     assert_eq!(world.replies.get(&ticket), None);
-    pass(&mut world, 200);
+    heal(&mut world);
     assert!(world.replies[&ticket].has_written());
 }
 
