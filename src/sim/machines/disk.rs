@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
+use peerage_core::cluster::Restored;
 use peerage_core::store::{DiskDone, DiskError, DiskOp, FileName};
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -45,6 +46,8 @@ pub struct SimDisk {
     astray: Option<WriteTarget>,
     /// Reads that failed or returned a flipped bit, since the counter was last reset.
     pub(crate) misreads: u64,
+    /// The mark of a restored data directory, which a real node keeps in a file beside the log.
+    pub(crate) restored: Option<Restored>,
 }
 
 /// The destination of a lost or misdirected write.

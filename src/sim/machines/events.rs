@@ -101,7 +101,9 @@ impl Planned {
             NodeFault::Wipe
                 | NodeFault::Restore
                 | NodeFault::Clone(_)
-                | NodeFault::Ring(RingStep::ForceRemove | RingStep::LoseSite)
+                | NodeFault::Ring(
+                    RingStep::ForceRemove | RingStep::LoseSite | RingStep::RestoreWithFlag
+                )
         )
     }
 }

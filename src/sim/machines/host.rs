@@ -325,6 +325,7 @@ impl Host {
         options.mode = has_primary.then_some(Mode::PrimarySecondary);
         options.prefers_primary = has_primary && settings.name == "n1";
         Setup {
+            restored: self.disk.restored,
             settings,
             log,
             shards: self.shards,

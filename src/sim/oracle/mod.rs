@@ -104,6 +104,7 @@
 //! * L2, L3: a dot of a log names one write, unless a crash took that before it reached any disk; a
 //!   replica accepts an entry only when its disk holds the earlier ones.
 //! * I1: a clone never stops its original.
+//! * I2: a node that has served from a restored or copied disk reports that once a witness is back.
 //! * P1: a Paxos acceptor keeps its promises across restarts.
 //! * P2: each epoch has one layout, and a later layout keeps the buckets of earlier ones.
 //! * P3: until the upgrade, no shard sends a kind of message that belongs to a newer feature level.
@@ -145,6 +146,7 @@ pub(crate) mod ordered;
 pub(crate) mod quorums;
 pub(crate) mod recovery;
 pub(crate) mod repairs;
+pub(crate) mod rollbacks;
 mod truth;
 pub(crate) mod write_observer;
 

@@ -26,7 +26,7 @@ use crate::clients::application::Driver;
 use crate::clients::{Clients, SCENARIO};
 use crate::machines::events::Planned;
 use crate::machines::{Process, SimEvent};
-use crate::oracle::{GroundTruth, Violation};
+use crate::oracle::{GroundTruth, Violation, rollbacks};
 use crate::scenario::{Action, Answered, Expectation, Place, Scenario, Step};
 use crate::text::at_line;
 use crate::trace::Trace;
@@ -282,6 +282,7 @@ fn check_final_state(world: &mut World) {
     sites::check_cut_off_sites(world);
     await_batches_and_hints(world);
     converged::await_rebuilds(world);
+    rollbacks::check_reports(&mut world.env, &mut world.truth);
     conversions::await_end(world);
     converged::await_convergence(world);
     intents::await_resolution(world);

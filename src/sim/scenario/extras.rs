@@ -47,6 +47,8 @@ pub struct Extras {
     pub(crate) ring_probers: u8,
     /// Whether the run draws one ring change, and the failure of one node during it.
     pub(crate) ring_failure: bool,
+    /// Whether the run draws one restore or clone while those who could reveal it are cut off.
+    pub(crate) absent_witness: bool,
     /// Each node's rate limit for anti-entropy and transfers; 0 means the usual one.
     pub(crate) sync_bytes_per_s: u64,
     /// Redis clients that subscribe to the messages of one more.

@@ -4,6 +4,7 @@
 //! scenario, which replays the run. So a failing run can be minimised by dropping steps, and saved
 //! as a file.
 
+pub(crate) mod absent_witness;
 pub(crate) mod bounds;
 mod extras;
 mod failures;

@@ -216,6 +216,7 @@ impl Options {
         extras.full_join = false;
         (extras.aim_every_us, extras.broken_minority) = (0, false);
         extras.ring_failure = false;
+        extras.absent_witness = false;
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);
         extras.random_available_clients = 0;
         (extras.random_local_clients, extras.upgrade_every_us) = (0, 0);

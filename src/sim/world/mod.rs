@@ -25,7 +25,7 @@ use crate::oracle::catch_up::{self, CatchUp};
 use crate::oracle::cluster::{levels, ring_watch};
 use crate::oracle::repairs::on_repair;
 use crate::oracle::write_observer::WriteObserver;
-use crate::oracle::{GroundTruth, Layouts, Promises, durable_output, quorums, recovery};
+use crate::oracle::{GroundTruth, Layouts, Promises, durable_output, quorums, recovery, rollbacks};
 use crate::scenario::faults::Fault;
 use crate::scenario::{Place, Scenario};
 use crate::trace::Lane;
@@ -295,6 +295,8 @@ impl World {
         for point in marks::during(|| act(process, now, &mut effects)) {
             self.on_point(place, point);
         }
+        self.hosts[place].disk.restored = process.restored();
+        rollbacks::observe(&mut self.truth, &self.hosts, place, self.env.now_us);
         for effect in effects.drain(..) {
             // Drop the effects of a process that has stopped. Also hide a clone's state from the
             // oracles: its disk will be discarded, and the host's own restored.

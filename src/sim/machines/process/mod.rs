@@ -55,6 +55,7 @@ const GREETING_BYTES: usize = 512;
 /// The startup configuration of a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
+    pub(crate) restored: Option<cluster::Restored>,
     pub(crate) settings: Settings,
     pub(crate) log: LogConfig,
     pub(crate) shards: u16,
@@ -607,6 +608,11 @@ impl Process {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.remembers(node))
     }
 
+    /// The mark that the data directory must have now.
+    pub(crate) fn restored(&self) -> Option<cluster::Restored> {
+        self.running.as_ref().map_or(self.setup.restored, |it| it.cluster.restored())
+    }
+
     /// The extent of this node's disk: how much it holds.
     pub(crate) fn extent(&self) -> Extent {
         self.running.as_ref().map_or_else(Extent::default, |it| it.cluster.extent())
@@ -671,10 +677,11 @@ impl Process {
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
         let is_whole = found.damage.is_none();
         let settings = Settings { shards: setup.shards, ..setup.settings.clone() };
-        let cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
+        let mut cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
             Ok(cluster) => cluster.with_options(setup.options.clone()),
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
+        cluster.set_restored(setup.restored);
         if is_whole {
             let (decision, ballot) = cluster.promised();
             out.push(Effect::Recalled(decision, ballot));
@@ -732,6 +739,7 @@ impl Process {
 }
 
 fn configure(shard: &mut Shard, setup: &Setup) {
+    shard.set_restored(setup.restored.is_some());
     shard.set_segment_bytes(setup.log.segment_bytes);
     shard.set_page_bytes(setup.page_bytes);
     if setup.has_keyspace_events {

@@ -118,6 +118,7 @@ pub struct History {
     violations: Vec<Violation>,
     /// Violations that count only once the run has ended.
     deferred: Vec<Violation>,
+    pub(crate) rollbacks: super::rollbacks::Rollbacks,
     /// The current virtual time.
     pub now_us: u64,
     /// Events that a disk acknowledged without storing, which no node could detect.
@@ -691,6 +692,10 @@ impl History {
             return;
         }
         let at_us = self.now_us;
+        if let Some((reason, cause)) = self.rollbacks.explain(invariant, key, at_us) {
+            self.excuse(reason, key, Some(cause));
+            return;
+        }
         self.violations.push(Violation { invariant, key: key.clone(), text, at_us });
     }
 

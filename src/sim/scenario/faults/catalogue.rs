@@ -221,6 +221,12 @@ pub const CATALOGUE: &[Kind] = &[
         fields: &[NODE],
     },
     Kind {
+        name: "restore_with_flag",
+        area: Area::Operator,
+        does: "restores a node's data directory from its backup, and starts it with --restored",
+        fields: &[NODE],
+    },
+    Kind {
         name: "clone",
         area: Area::Operator,
         does: "runs a node from a copy of another node's directory, until the next fault",

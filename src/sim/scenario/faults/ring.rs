@@ -39,6 +39,8 @@ pub enum RingStep {
     /// A fault waits for the node to reach a coverage point. Only scenario files can make one.
     #[doc(hidden)]
     Aim(Aim),
+    /// The node's data directory is restored from its backup, and it starts with `--restored`.
+    RestoreWithFlag,
 }
 
 impl RingStep {
@@ -56,6 +58,7 @@ impl RingStep {
             Self::Reload(memory, rate) => {
                 ("reload", vec![Part::Number(memory), Part::Number(rate)])
             }
+            Self::RestoreWithFlag => ("restore_with_flag", Vec::new()),
             Self::LoseSite => ("lose_site", Vec::new()),
             Self::RemoveSite => ("remove_site", Vec::new()),
             Self::Upgrade => ("upgrade", Vec::new()),
@@ -76,6 +79,7 @@ impl RingStep {
             ("stop", []) => Self::Stop,
             ("memory_full", [Part::Time(span_us)]) => Self::FullMemory(*span_us),
             ("reload", [Part::Number(memory), Part::Number(rate)]) => Self::Reload(*memory, *rate),
+            ("restore_with_flag", []) => Self::RestoreWithFlag,
             ("lose_site", []) => Self::LoseSite,
             ("remove_site", []) => Self::RemoveSite,
             ("upgrade", []) => Self::Upgrade,
@@ -101,6 +105,7 @@ impl RingStep {
             Self::Reload(memory, rate) => {
                 format!("gets {memory} MiB of memory, and repairs at {rate} KiB/s")
             }
+            Self::RestoreWithFlag => String::from("is restored, and starts with --restored"),
             Self::LoseSite => String::from("is destroyed with its whole site"),
             Self::RemoveSite => String::from("is to be removed with its whole site"),
             Self::Upgrade => String::from("is asked to upgrade the cluster"),

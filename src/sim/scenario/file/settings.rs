@@ -229,6 +229,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "ring_probers", (0, 100), |o| Slot::Byte(&mut o.log.extras.ring_probers)),
     // Whether the ring changes once, and one node crashes or pauses meanwhile.
     setting("random", "ring_failure", ANY, |o| Slot::Flag(&mut o.log.extras.ring_failure)),
+    // Whether one disk is restored or cloned while the nodes that could reveal that are cut off.
+    setting("random", "absent_witness", ANY, |o| Slot::Flag(&mut o.log.extras.absent_witness)),
     // Further clients that subscribe to the messages of one publisher.
     setting("random", "subscribers", (0, 100), |o| Slot::Byte(&mut o.log.extras.subscribers)),
     // Further clients that cache keys with `CLIENT TRACKING`, while one more writes them.

@@ -98,6 +98,7 @@ impl Operator {
             | RingStep::FullMemory(_)
             | RingStep::Reload(..)
             | RingStep::Aim(_)
+            | RingStep::RestoreWithFlag
             | RingStep::DiskStaysFull
             | RingStep::MemoryStaysFull
             | RingStep::LoseSite

@@ -1,8 +1,8 @@
 //! Injects the faults of a run's plan, and counts those that take effect.
 //!
-//! Some faults would void the guarantees at the wrong moment, such as a wipe that no peer could
-//! detect. A random one of those waits for a moment that allows it. A scripted one never waits, and
-//! is reported if it was not injected.
+//! Some faults would void the guarantees at the wrong moment, such as the wipe of a last copy. A
+//! random one of those waits for a moment that allows it, and a random restore that might go
+//! unnoticed gets `--restored`. A scripted one never waits, and is reported if it was not injected.
 
 use super::{operator, process};
 use crate::machines::SimEvent;
@@ -17,7 +17,7 @@ use crate::world::World;
 const RETRY_US: u64 = 100_003;
 
 impl World {
-    pub(crate) fn on_planned(&mut self, planned: Box<Planned>) {
+    pub(crate) fn on_planned(&mut self, mut planned: Box<Planned>) {
         if planned.may_wait() {
             let at_us = self.env.elapsed_us();
             if !self.allows(&planned.fault) {
@@ -25,6 +25,12 @@ impl World {
                     return self.env.schedule(RETRY_US, SimEvent::Planned(planned));
                 }
                 return self.truth.budget.spared += 1;
+            }
+            if let Fault::Node(place, fault @ NodeFault::Restore) = &mut planned.fault
+                && !self.env.options.log.extras.absent_witness
+                && !process::is_detected_in_time(&self.hosts, *place)
+            {
+                *fault = NodeFault::Ring(RingStep::RestoreWithFlag);
             }
             self.env.recorded.push(Step { at_us, action: Action::Fault(planned.fault.clone()) });
         }
@@ -46,17 +52,15 @@ impl World {
         if hosts.clone_place().is_some() {
             false
         } else if let NodeFault::Clone(of) = fault {
-            process::may_clone(env, hosts, place, of)
+            env.options.log.extras.absent_witness || process::may_clone(env, hosts, place, of)
         } else if fault == NodeFault::Ring(RingStep::LoseSite) {
             self.may_lose_site(truth.sites.of(place))
-        } else if let NodeFault::Ring(_) = fault {
+        } else if fault == NodeFault::Ring(RingStep::ForceRemove) {
             hosts[place].process.is_none()
                 && !self.operator.is_removed(place)
                 && operator::may_lose(truth, hosts, place)
         } else {
-            let backup = hosts[place].backup.as_ref().filter(|_| fault == NodeFault::Restore);
-            let holds = backup.map(|(_, extent)| *extent).unwrap_or_default();
-            process::may_replace_disk(truth, hosts, place, holds, |_| true)
+            process::may_replace_disk(truth, hosts, place)
         }
     }
 }

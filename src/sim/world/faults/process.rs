@@ -1,14 +1,15 @@
 //! Process faults, clock faults and operator actions.
 //!
-//! What a cloned node acknowledges at level `one` is lost with its disk, and if the original is
-//! also unreachable the two cannot be told apart. The simulator therefore makes a clone only while
-//! the network is whole and every node reaches the original. It ends the clone at the next fault,
-//! or as soon as the original stops or a node no longer reaches it. The oracle ignores the clone's
-//! disk, so any write that a clone acknowledges to a peer is a violation.
+//! The oracles ignore a clone's disk, so any write that it acknowledges is a violation. A clone
+//! ends at the next fault, or as soon as its original stops or a node no longer reaches that. One
+//! that starts behind a partition goes on, and `oracle/rollbacks.rs` judges it, like a restore that
+//! not every member could reveal.
 
 use peerage_core::api::BucketChange;
-use peerage_core::cluster;
+use peerage_core::bounds::Bound;
 use peerage_core::cluster::message::Extent;
+use peerage_core::cluster::{self, LayoutRingExt, Restored};
+use peerage_core::hash::PartitionId;
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use rand::RngExt as _;
 
@@ -17,7 +18,7 @@ use super::planner::Plan;
 use crate::machines::{Env, Host, Hosts, Process, SimDisk};
 use crate::oracle::GroundTruth;
 use crate::scenario::Place;
-use crate::scenario::faults::{DiskFault, Fault, NodeFault};
+use crate::scenario::faults::{DiskFault, Fault, NodeFault, RingStep};
 use crate::world::World;
 
 impl World {
@@ -49,21 +50,16 @@ impl World {
                 self.create_bucket(place, format!("b{number}"), None);
                 return self.hosts[place].process.is_some();
             }
-            NodeFault::Wipe => {
-                return self.replace_disk(place, SimDisk::default(), Extent::default());
-            }
+            NodeFault::Wipe => return self.replace_disk(place, SimDisk::default()),
             NodeFault::Backup => {
                 let process = self.hosts[place].process.as_ref();
                 let extent = process.map_or_else(Extent::default, Process::extent);
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
                 self.truth.ledger.note_backup(place);
             }
-            NodeFault::Restore => {
-                let backup = self.hosts[place].backup.clone();
-                if !backup.is_some_and(|(copy, extent)| self.replace_disk(place, copy, extent)) {
-                    return false;
-                }
-                self.truth.ledger.note_restore(place);
+            NodeFault::Restore => return self.restore(place, None),
+            NodeFault::Ring(RingStep::RestoreWithFlag) => {
+                return self.restore(place, Some(Restored::InTime));
             }
             NodeFault::Clone(of) => {
                 self.clone_directory(place, of);
@@ -83,7 +79,11 @@ impl World {
     /// Starts a node from a copy of another node's directory, and so with that node's identity. The
     /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
     fn clone_directory(&mut self, place: Place, of: Place) {
-        if !may_clone(&self.env, &self.hosts, place, of) {
+        let is_hidden = !self.env.network.passes(of, place) && self.hosts[of].actor().is_some();
+        if is_hidden && may_replace_disk(&self.truth, &self.hosts, of) {
+            self.truth.budget.damaged.insert(of);
+            self.truth.history.rollbacks.watch(place, of, false);
+        } else if !may_clone(&self.env, &self.hosts, place, of) {
             self.truth.budget.spared += 1;
             return;
         }
@@ -112,7 +112,9 @@ impl World {
     pub(crate) fn end_undetectable_clone(&mut self) {
         let Some(place) = self.hosts.clone_place() else { return };
         let of = self.hosts.places.get(&self.hosts[place].node);
-        if !of.is_some_and(|&of| is_original_reached(&self.hosts, place, of)) {
+        if !self.truth.history.rollbacks.has_hidden_clone(place)
+            && !of.is_some_and(|&of| is_original_reached(&self.hosts, place, of))
+        {
             self.end_clone();
             self.truth.sample_health(&self.env, &self.hosts);
         }
@@ -132,19 +134,32 @@ impl World {
         self.start(place);
     }
 
-    /// Gives a node a disk with the extent `holds`, if the others could detect that. With sites,
-    /// those that it reaches in its own site are enough.
-    fn replace_disk(&mut self, place: Place, mut disk: SimDisk, holds: Extent) -> bool {
-        let (sites, network) = (&self.truth.sites, &self.env.network);
-        let is_near = |other| {
-            other != place
-                && !sites.is_empty()
-                && sites.of(other) == sites.of(place)
-                && network.cuts().all(|cut| cut != (other, place))
+    /// Gives a node its backup, and with a `mark` tells it so.
+    fn restore(&mut self, place: Place, mark: Option<Restored>) -> bool {
+        let Some((mut copy, holds)) = self.hosts[place].backup.clone() else { return false };
+        copy.restored = copy.restored.max(mark);
+        let is_safe = copy.restored.is_some() || is_detected_in_time(&self.hosts, place);
+        let node = self.hosts[place].node;
+        let is_replica = |host: &Host| {
+            let Some(layout) = host.layout() else { return false };
+            let mut ids = (0..layout.partitions).map(PartitionId);
+            ids.any(|id| layout.holds(node, id) && layout.holds(host.node, id))
         };
-        let has_near = (0..self.hosts.len()).any(is_near);
-        if !may_replace_disk(&self.truth, &self.hosts, place, holds, |it| is_near(it) || !has_near)
-        {
+        // The extent of a backup of a stopped node is not known.
+        let has_witness =
+            holds != Extent::default() && witnesses(&self.hosts, place, holds).any(is_replica);
+        if !self.replace_disk(place, copy) {
+            return false;
+        }
+        self.truth.ledger.note_restore(place);
+        if !is_safe {
+            self.truth.history.rollbacks.watch(place, place, has_witness);
+        }
+        true
+    }
+
+    fn replace_disk(&mut self, place: Place, mut disk: SimDisk) -> bool {
+        if !may_replace_disk(&self.truth, &self.hosts, place) {
             self.truth.budget.spared += 1;
             return false;
         }
@@ -172,8 +187,9 @@ impl World {
 /// Whether a node may start as a clone of another.
 pub(super) fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     place != of
-// Of two processes that start together, neither is the original.
-&& hosts[of].actor().is_some()
+        && has_patient_check()
+        // Of two processes that start together, neither is the original.
+        && hosts[of].actor().is_some()
         && env.network.cuts().next().is_none()
         && is_original_reached(hosts, place, of)
         // An empty directory without seeds is no clone: it rightly starts a cluster of its own.
@@ -193,23 +209,32 @@ fn is_original_reached(hosts: &Hosts, place: Place, of: Place) -> bool {
     hosts[of].process.is_some() && others.all(|(_, host)| reaches(host))
 }
 
-/// Whether a node's disk may be replaced by one with the extent `holds`. Every witness
-/// must durably know that the node held more, or the rollback would be undetectable.
-pub(super) fn may_replace_disk(
-    truth: &GroundTruth,
-    hosts: &Hosts,
-    place: Place,
-    holds: Extent,
-    is_witness: impl Fn(Place) -> bool,
-) -> bool {
-    let replicas = truth.fewest_copies(hosts, place, None);
+/// Whether a starting node waits long enough for the answer of a member that it can reach.
+fn has_patient_check() -> bool {
+    Bound::RollbackCheck.get() >= Bound::RollbackCheck.real()
+}
+
+/// The running hosts that durably know that a node has held more than `holds`.
+fn witnesses(hosts: &Hosts, place: Place, holds: Extent) -> impl Iterator<Item = &Host> {
     let node = hosts[place].node;
-    let others = (0..).zip(hosts.iter()).filter(|(other, _)| *other != place && is_witness(*other));
-    let knows =
-        |host: &Host| host.process.as_ref().is_some_and(|process| process.remembers(node) > holds);
-    truth.budget.may_damage(place, replicas)
+    hosts
+        .iter()
+        .filter(move |host| host.process.as_ref().is_some_and(|it| it.remembers(node) > holds))
+}
+
+/// Whether a node that got its backup now could form no majority before it learns of that.
+pub(super) fn is_detected_in_time(hosts: &Hosts, place: Place) -> bool {
+    let holds = hosts[place].backup.as_ref().map(|(_, extent)| *extent).unwrap_or_default();
+    has_patient_check() && witnesses(hosts, place, holds).count() + 1 == hosts.len()
+}
+
+/// Whether the other copies make up for a member's disk. A node that is being removed may be dead
+/// for good, so all must run then.
+pub(super) fn may_replace_disk(truth: &GroundTruth, hosts: &Hosts, place: Place) -> bool {
+    let needed = if truth.ring.departing.is_empty() { 1 } else { hosts.len() - 1 };
+    truth.budget.may_damage(place, truth.fewest_copies(hosts, place, None))
         && !hosts[place].settings.seeds.is_empty()
-        && others.into_iter().all(|(_, host)| knows(host))
+        && witnesses(hosts, place, Extent::default()).count() >= needed
 }
 
 impl Planner<'_> {

@@ -41,6 +41,7 @@ impl World {
             RingStep::Reload(memory, rate) => {
                 self.with(place, |process, _, out| process.reload(memory, rate, out));
             }
+            RingStep::RestoreWithFlag => unreachable!("it is no command to the cluster"),
             RingStep::Join => self.join(place),
             RingStep::Upgrade => return self.upgrade(place),
             RingStep::LoseSite => return self.lose_site(self.truth.sites.of(place)),

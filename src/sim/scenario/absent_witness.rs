@@ -1,0 +1,47 @@
+//! Random runs whose only event is a restore or a clone while those who could reveal it are away.
+//!
+//! A node and one witness take writes behind a partition. Then the node gets an earlier disk and
+//! changes sides, so that it forms majorities with members that have missed those writes.
+
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::faults::{Fault, NodeFault, RingStep};
+use super::options::Options;
+use super::{Action, Place, Step};
+
+/// This tells the random stream of the steps from the others of a seed.
+const STEPS_STREAM: u64 = 0x7265_7374_6f72_6564;
+const CUT_US: u64 = 1_000_000;
+const BACKUP_US: u64 = 2_000_000;
+/// The witness has stored a later position by then.
+const COPY_US: u64 = 9_000_000;
+
+/// The faults, if the run has them.
+pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
+    if !options.log.extras.absent_witness {
+        return Vec::new();
+    }
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(options.seed ^ STEPS_STREAM);
+    let mut places: Vec<Place> = (0..options.nodes).collect();
+    places.shuffle(&mut rng);
+    let [witness, node, other, ..] = places[..] else { return Vec::new() };
+    let split = |at: usize| Fault::Partition(vec![places[..at].to_vec(), places[at..].to_vec()]);
+    let mut plan = vec![(CUT_US, split(2)), (BACKUP_US, Fault::Node(node, NodeFault::Backup))];
+    let restore = |how| [(COPY_US, split(1)), (COPY_US + 1, Fault::Node(node, how))];
+    match rng.random_range(0..6_u8) {
+        0 => plan.push((COPY_US, Fault::Node(other, NodeFault::Clone(node)))),
+        1 | 2 => {
+            plan.extend(restore(NodeFault::Ring(RingStep::RestoreWithFlag)));
+            // The flag needs neither the witness's memory nor a start that survives.
+            let victim = if rng.random() { witness } else { node };
+            let crash_us = COPY_US + (1_u64 << rng.random_range(8..22_u32));
+            plan.push((crash_us, Fault::power_loss(victim)));
+            plan.push((crash_us + 100_000, Fault::Start(victim)));
+        }
+        _ => plan.extend(restore(NodeFault::Restore)),
+    }
+    plan.push((COPY_US + rng.random_range(1_000_000..6_000_000), Fault::Heal));
+    plan.into_iter().map(|(at_us, fault)| Step { at_us, action: Action::Fault(fault) }).collect()
+}
