@@ -216,6 +216,13 @@ groups:
           summary: "The search index of {{ $labels.instance }} is behind."
           description: "`peerage index status` shows its progress."
 
+      - alert: PeerageLateRollback
+        expr: peerage_rollback_partitions_at_risk > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A node has served from a restored or copied disk, so writes may be lost."
+          description: "`peerage status` names the node and the partitions at risk."
+
       - alert: PeerageClockSkew
         expr: abs(peerage_clock_skew_seconds) > 1
         for: 5m

@@ -13,7 +13,7 @@ use crate::scenario::faults::Fault;
 use crate::trace::excuses::Cause;
 
 /// The faults that take a node's whole disk.
-const DISK_LOSSES: [&str; 4] = ["wipe", "restore", "replace", "force_remove"];
+const DISK_LOSSES: [&str; 5] = ["wipe", "restore", "restore_with_flag", "replace", "force_remove"];
 /// The faults that destroy a part of a disk at once.
 const CORRUPTIONS: [&str; 2] = ["rot", "lost_file"];
 

@@ -3,27 +3,45 @@
 //! A node and one witness take writes behind a partition. Then the node gets an earlier disk and
 //! changes sides, so that it forms majorities with members that have missed those writes.
 
-use rand::rngs::Xoshiro256PlusPlus;
+use peerage_core::api::Mode;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use rand::{RngExt as _, SeedableRng as _};
 
+use super::bounds::stream;
 use super::faults::{Fault, NodeFault, RingStep};
 use super::options::Options;
 use super::{Action, Place, Step};
 
-/// This tells the random stream of the steps from the others of a seed.
-const STEPS_STREAM: u64 = 0x7265_7374_6f72_6564;
 const CUT_US: u64 = 1_000_000;
 const BACKUP_US: u64 = 2_000_000;
 /// The witness has stored a later position by then.
 const COPY_US: u64 = 9_000_000;
+
+/// Turns one in twelve of the masterless seeds without sites into such a run. Most have more
+/// members than replicas, so that a majority of the one is none of the other.
+pub(crate) fn draw_options(options: &mut Options) {
+    let mut rng = stream(options.seed, "absent witness");
+    if !rng.random_ratio(1, 12)
+        || !options.sites().is_empty()
+        || options.log.mode != Mode::Masterless
+    {
+        return;
+    }
+    let (nodes, calm) = ([3, 4, 5, 5][rng.random_range(0..4)], Options::calm(options.seed));
+    let mut log = calm.log;
+    log.conditional = 50;
+    (log.extras.absent_witness, log.extras.bounds) = (true, options.log.extras.bounds);
+    // Only the content check reconciles a log that has forked.
+    log.extras.content_check_us = 200_000;
+    *options = Options { nodes, log, duration_us: 20_000_000, ..calm };
+}
 
 /// The faults, if the run has them.
 pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
     if !options.log.extras.absent_witness {
         return Vec::new();
     }
-    let mut rng = Xoshiro256PlusPlus::seed_from_u64(options.seed ^ STEPS_STREAM);
+    let mut rng = stream(options.seed, "steps of an absent witness");
     let mut places: Vec<Place> = (0..options.nodes).collect();
     places.shuffle(&mut rng);
     let [witness, node, other, ..] = places[..] else { return Vec::new() };

@@ -125,6 +125,7 @@ pub impl Scenario {
         options.log.extras.bounds = Bounds::draw(seed);
         options.draw_aims();
         options.draw_data_loss();
+        super::absent_witness::draw_options(&mut options);
         Self::of(format!("random seed {seed}"), options)
     }
 }

@@ -85,7 +85,7 @@ pub(crate) struct RollbackDetector {
     current: WalPosition,
     /// The epochs between the last one on this disk and that of this start.
     skipped: Range<u32>,
-    /// A member has seen this node in one of those or in a later one, so the disk has forgotten a start.
+    /// A member has seen this node in one of those or later, so the disk has forgotten a start.
     has_lost_start: bool,
     /// This start has found a rollback.
     has_found_loss: bool,

@@ -11,6 +11,7 @@ mod peer_lists;
 mod placement;
 mod ring;
 mod rollback;
+mod rollback_histories;
 mod room;
 mod seeds;
 mod sites;

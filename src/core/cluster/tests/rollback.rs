@@ -1,9 +1,10 @@
 //! Rollback detection: nodes whose disks were wiped or restored from a backup.
 
 use super::membership::bootstrapped;
-use super::ring::{refusal_of, report, status};
+use super::ring::{refusal_of, report, run, status};
 use super::world::{World, settings};
-use crate::cluster::{Phase, RollbackStatus};
+use crate::cluster::ring::Command;
+use crate::cluster::{Phase, Restored, RollbackStatus};
 
 fn is_rebuilding(world: &World, node: usize) -> bool {
     matches!(world.view(node).recall, RollbackStatus::Lost { .. })
@@ -347,6 +348,48 @@ fn a_late_rollback_report_stops_the_node_and_its_restart_rebuilds() {
     world.start(1);
     world.run_ms(3_000);
     assert!(is_rebuilding(&world, 1), "{}", world.describe());
+    assert!(world.nodes[1].notices.iter().any(|text| text.contains("partitions at risk: 0-15")));
+    world.rebuild(1);
+    report(&mut world, 0..3);
+    world.run_ms(3_000);
+    assert_eq!(world.nodes[1].restored, None);
+    for node in 0..3 {
+        assert_eq!(status(&mut world, node).members[1].at_risk.len(), 16);
+    }
+}
+
+fn restart_as_restored(world: &mut World, node: usize) {
+    world.kill(node);
+    world.nodes[node].restored = Some(Restored::InTime);
+    world.start(node);
+}
+
+#[test]
+fn a_restored_node_helps_to_force_out_the_replica_that_it_waits_for() {
+    let mut world = bootstrapped(3);
+    world.kill(2);
+    restart_as_restored(&mut world, 1);
+    world.run_ms(5_000);
+    assert!(is_rebuilding(&world, 1), "{}", world.describe());
+    run(&mut world, 1, Command::ForceRemove(vec![String::from("n2")])).unwrap();
+    world.run_ms(1_000);
+    assert_eq!(world.layout(0).unwrap().roles.len(), 2);
+}
+
+#[test]
+fn a_cluster_whose_nodes_were_all_restored_recovers_its_votes() {
+    for count in [1, 3] {
+        let mut world = World::running(1, count);
+        for node in 0..count {
+            world.nodes[node].restored = Some(Restored::InTime);
+            world.start(node);
+        }
+        world.run_ms(10_000);
+        (0..count).for_each(|node| world.rebuild(node));
+        report(&mut world, 0..count);
+        world.run_ms(1_000);
+        assert!(world.nodes.iter().all(|node| node.restored.is_none()), "{}", world.describe());
+    }
 }
 
 /// Node 1 is stopped and cut off. It has lost 20 records, of which only node 2 knows.

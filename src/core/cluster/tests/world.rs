@@ -15,9 +15,9 @@ use crate::api::BucketChange;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::journal::Journal;
 use crate::cluster::{
-    Cluster, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout, LayoutHash,
-    LayoutSitesExt, Member, Message, Options, Output, Phase, Refusal, RollbackStatus, SITE_DEFAULT,
-    Settings, View, qualified_zone,
+    Cluster, ClusterExt, ClusterId, ControlRecord, GOSSIP_MS_DEFAULT, Hello, Input, Layout,
+    LayoutHash, LayoutSitesExt, Member, Message, Options, Output, Phase, Refusal, Restored,
+    RollbackStatus, SITE_DEFAULT, Settings, View, qualified_zone,
 };
 use crate::hash::PartitionId;
 use crate::seq::Seq;
@@ -63,6 +63,7 @@ pub(super) struct Node {
     disk: BTreeMap<u8, Bytes>,
     /// Number of records stored, including replaced ones.
     pub(super) records: u64,
+    pub(super) restored: Option<Restored>,
     pub(super) copy: Option<(BTreeMap<u8, Bytes>, u64)>,
     unsynced: VecDeque<(Seq, ControlRecord)>,
     durable: Seq,
@@ -455,7 +456,8 @@ impl World {
         state.run += 1;
         state.durable = Seq(0);
         let cluster = Cluster::new(settings, &state.disk, state.records, now);
-        state.cluster = Some(cluster.expect("a sound disk").with_options(state.options.clone()));
+        let cluster = cluster.expect("a sound disk").with_options(state.options.clone());
+        state.cluster.insert(cluster).set_restored(state.restored);
         self.step(node, Input::Tick);
         let epoch = self.layout(node).map_or(0, |layout| layout.epoch);
         assert!(epoch >= self.nodes[node].synced_layout, "a restart forgot a layout");
@@ -571,6 +573,7 @@ impl World {
         let mut out = Output::default();
         cluster.step(now, input, &mut out);
         let due = cluster.deadline();
+        state.restored = cluster.restored();
         let run = state.run;
         let Output { messages, records, view, digests, dial, reset, notices } = out;
         for (node, digests) in digests {
@@ -700,6 +703,7 @@ impl Node {
             run: 0,
             disk: BTreeMap::new(),
             records: 0,
+            restored: None,
             copy: None,
             unsynced: VecDeque::new(),
             durable: Seq(0),

@@ -12,6 +12,7 @@ pub(super) mod harness;
 mod hints;
 mod left_behind;
 mod levels;
+mod lost_disks;
 mod plan;
 mod resends;
 mod retirement;

@@ -218,6 +218,11 @@ impl MemoryTable {
         self.objects.get_mut(key).expect("it holds the key").0 = object;
     }
 
+    /// Shortens the log that the next crash recovers.
+    pub(crate) fn keep_oldest(&mut self, records: usize) {
+        self.log.truncate(records);
+    }
+
     /// Silently loses a key, as if it had never been put.
     pub(crate) fn lose(&mut self, key: &Key) {
         self.objects.remove(key).expect("it holds the key");

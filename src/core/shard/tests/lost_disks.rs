@@ -1,0 +1,85 @@
+//! Every short history of quorum writes, deletes and lost disks on one key, against a register.
+
+use bytes::Bytes;
+
+use super::harness::world::{Faults, World, delete, put};
+use crate::api::{Consistency, Request, WriteContext};
+use crate::causality::Object;
+use crate::hash::Key;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// A write that this node misses. The next node leads it.
+    Put(usize),
+    Delete(usize),
+    /// Node 0 loses its disk, or gets back an early one, and rebuilds.
+    Wipe,
+    Restore,
+}
+
+const STEPS: [Step; 8] = [
+    Step::Put(0),
+    Step::Put(1),
+    Step::Put(2),
+    Step::Delete(0),
+    Step::Delete(1),
+    Step::Delete(2),
+    Step::Wipe,
+    Step::Restore,
+];
+
+fn write_without(world: &mut World, absent: usize, request: Request) {
+    world.cut.clear();
+    let others = (0..3).filter(|&node| node != absent);
+    world.cut.extend(others.map(|node| (node.min(absent), node.max(absent))));
+    world.publish();
+    world.run();
+    let reply = world.call((absent + 1) % 3, Request { level: Consistency::Quorum, ..request });
+    assert!(reply.has_written(), "{reply:?}");
+    world.run();
+}
+
+fn check(history: &[Step]) {
+    let key = Key::plain("k");
+    let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
+    let mut world = World::new(7, 3, 1, 3, 1, faults);
+    let mut register = Some(Bytes::from("first"));
+    write_without(&mut world, 2, put(&key, "first", WriteContext::Known));
+    let mut backup = world.table(0, &key).log_len();
+    for (index, &step) in history.iter().enumerate() {
+        match step {
+            Step::Put(absent) => {
+                let value = register.insert(index.to_string().into()).clone();
+                write_without(&mut world, absent, put(&key, value, WriteContext::Known));
+            }
+            Step::Delete(absent) => {
+                if register.take().is_some() {
+                    write_without(&mut world, absent, delete(&key));
+                }
+            }
+            Step::Wipe | Step::Restore => {
+                let kept = if matches!(step, Step::Restore) { backup } else { 0 };
+                world.table(0, &key).keep_oldest(kept);
+                backup = kept;
+                world.restart_rebuilding(0);
+                world.heal();
+                for node in 0..3 {
+                    let Object { entries, .. } = world.table(node, &key).holds(&key);
+                    let held: Vec<_> = entries.into_iter().map(|entry| entry.payload).collect();
+                    assert_eq!(held, register.as_slice(), "{node}: {:?}", &history[..=index]);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_rebuild_leaves_every_replica_with_the_last_quorum_write() {
+    let length = if crate::fuzz::is_full() { 4 } else { 2 };
+    for number in 0..STEPS.len().pow(length) {
+        let steps = (0..length).map(|at| STEPS[number / STEPS.len().pow(at) % STEPS.len()]);
+        for last in [Step::Wipe, Step::Restore] {
+            check(&steps.clone().chain([last]).collect::<Vec<_>>());
+        }
+    }
+}
