@@ -94,8 +94,46 @@ bounds! {
     LogRecentMs = "log_recent_ms", 700, crate::limits::LOG_RECENT_MS;
 
     // Expiry, siblings and clocks.
+    /// How long an expired value is kept. Its purge then waits for the writes that a majority has.
+    ExpiredKeptMs = "expired_kept_ms", 5_000, crate::limits::EXPIRED_KEPT_MS;
+    /// How far the log backdates its values. An older plain write that it missed becomes a loser.
+    BackdatingMs = "backdating_ms", 15_000, crate::limits::TIMEOUT_MS_MAX as u64;
+    /// How long a node relies on its reading of a peer's clock. Then writes first read a majority.
+    ClockLeaseMs = "clock_lease_ms", 1_500, 3_000;
+    /// The losing siblings of a key that shows one winner. A write drops the oldest beyond it.
+    Losers = "losers", 1, crate::limits::LOSERS_MAX as u64;
+    /// How long a purge waits for a write that a replica has reported, before it asks again.
+    StabilityCheckMs = "stability_check_ms", 1_000, 60_000;
 
     // Convergent types, connections and leases.
+    /// The starts of a node that a convergent counter keeps apart. Older ones are added up, but
+    /// only after every replica has reported its resets.
+    CounterRuns = "counter_runs", 2, 16;
+    /// The earlier totals of a counter in a large convergent hash. An older delete of the hash is
+    /// exact only if a replica has it together with the total that it saw.
+    CounterTotals = "counter_totals", 2, 32;
+    /// The plain reads that a connection remembers. After an older one, a write has no context.
+    RememberedReads = "remembered_reads", 1, crate::limits::SESSION_SHOWN_KEYS_MAX as u64;
+    /// How long a connection remembers a plain read.
+    RememberedReadMs = "remembered_read_ms", 100, crate::limits::SESSION_SHOWN_MS;
+    /// How long a shard uses its copy of the functions, before it reads them again.
+    FunctionLeaseMs = "function_lease_ms", 10, 500;
+    /// How long a publisher knows the subscriptions of a node. Then it sends every message there.
+    SubscriptionLeaseMs = "subscription_lease_ms", 50, 1_000;
+    /// How long a replica may take to renew the lease of tracked keys. Then all are invalidated.
+    TrackingTimeoutMs = "tracking_timeout_ms", 400, crate::limits::TRACKING_TIMEOUT_MS;
+    /// The transactions that may prepare at a leader. The youngest must start again.
+    Permits = "permits", 2, 16_384;
+    /// How long an unused permit outlasts the patience of its transaction, which then starts again.
+    PermitMs = "permit_ms", 10, 120_000;
+    /// The deletes and absent keys that a leader remembers for WATCH. Beyond them, EXEC fails.
+    WatchedDeletes = "watched_deletes", 1, crate::limits::LOG_DELETIONS_MAX as u64;
+    /// How long an unused snapshot stays open. A later read of it is refused.
+    SnapshotIdleMs = "snapshot_idle_ms", 500, crate::limits::SNAPSHOT_IDLE_MS;
+    /// How long an upload waits for its next part. A later part is refused.
+    UploadIdleMs = "upload_idle_ms", 1_000, crate::limits::UPLOAD_IDLE_MS;
+    /// How long a journal of the change feed is kept without a reader, who must then start again.
+    JournalKeptMs = "journal_kept_ms", 5_000, crate::limits::JOURNAL_KEPT_MS;
 }
 
 const COUNT: usize = Bound::ALL.len();

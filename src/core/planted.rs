@@ -392,6 +392,8 @@ bugs! {
     RemovalWithoutEvent = "removal-without-event",
     /// A value is purged although a site that is cut off may have extended it. X3.
     PurgeIgnoresSites = "purge-ignores-sites",
+    /// A replica that is cut off purges an overwrite, so the value that lost against it returns.
+    PurgeForgetsLoser = "purge-forgets-loser",
     /// A delete at `local` never uses the log, so a write that overlaps it undoes it. X3.
     LocalDeleteBypassesLog = "local-delete-bypasses-log",
     /// A SET in a MULTI is backdated, and loses against an earlier SET of another site. X3.

@@ -51,6 +51,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "limits",
             "bounds",
             "planted",
+            SOMETIMES,
             "hash",
             "time",
             "causality",

@@ -4,10 +4,13 @@
 //! before the oldest write that can still be acknowledged, unless the version that it replaces is
 //! newer. A reserved counter marks the timestamp as backdated, so that reports can show the true
 //! time.
+//!
+//! An older write, whose outcome was unknown, becomes a losing sibling even if a retry then
+//! acknowledges it. Without this bound, a node that returns after a week could undo that week.
 
-use super::Dot;
+use super::{Dot, Object};
+use crate::bounds::Bound;
 use crate::causality::ActorExt;
-use crate::limits::TIMEOUT_MS_MAX;
 use crate::time::Hlc;
 
 /// The counter of a backdated timestamp.
@@ -15,11 +18,20 @@ const BACKDATED: u64 = 0xfff0;
 
 /// The earliest timestamp for a value that the log writes at `now`.
 pub(crate) fn backdated(now: Hlc) -> Hlc {
-    Hlc(Hlc::from_unix_ms(now.unix_ms().saturating_sub(TIMEOUT_MS_MAX.into())).0 | BACKDATED)
+    Hlc(Hlc::from_unix_ms(now.unix_ms().saturating_sub(Bound::BackdatingMs.get())).0 | BACKDATED)
 }
 
 /// When a version was written, in milliseconds since the Unix epoch.
 pub(crate) fn written_ms(dot: Dot, hlc: Hlc) -> u64 {
     let is_backdated = dot.actor.is_log() && hlc.0 & 0xffff == BACKDATED;
-    hlc.unix_ms() + if is_backdated { TIMEOUT_MS_MAX.into() } else { 0 }
+    hlc.unix_ms() + if is_backdated { Bound::BackdatingMs.get() } else { 0 }
+}
+
+impl Object {
+    /// Whether a plain write has lost against a backdated value.
+    pub(crate) fn has_outdated_write(&self) -> bool {
+        self.entries.len() > 1
+            && self.winner().is_some_and(|it| written_ms(it.dot, it.hlc) > it.hlc.unix_ms())
+            && self.dots().any(|dot| !dot.actor.is_log())
+    }
 }

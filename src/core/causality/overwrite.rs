@@ -5,12 +5,12 @@
 //! latest. Until then a plain loser can be read as a sibling, but one from the log is never shown.
 //!
 //! The first byte of the entry's `path` marks an overwrite. Only reads and purges look at that
-//! byte, so the order of merges cannot matter. A loser that reaches no replica before the winner is
-//! purged there counts as a later write.
+//! byte, so the order of merges cannot matter. A purge of the winner waits for the writes that a
+//! majority has. A loser that is on no majority by then counts as a later write.
 
 use bytes::Bytes;
 
-use super::{ActorExt, Entry};
+use super::{ActorExt, Entry, Object};
 use crate::planted::{ExtraBug, planted};
 
 /// The losers that expire with a value.
@@ -51,6 +51,12 @@ impl Overwrite {
     }
 }
 
+impl Object {
+    pub(crate) fn has_overwrite(&self) -> bool {
+        self.entries.iter().any(|entry| entry.overwrite() != Overwrite::None)
+    }
+}
+
 impl Entry {
     pub(super) fn overwrite(&self) -> Overwrite {
         match self.path.first().filter(|_| !self.is_part()) {
@@ -78,7 +84,7 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causality::{Actor, Dot, NodeTag, Object};
+    use crate::causality::{Actor, Dot, NodeTag};
     use crate::time::Hlc;
 
     /// A value with a higher rank for a higher node.

@@ -21,6 +21,11 @@ impl Entry {
         (!self.is_part()).then_some(Dot { actor, seq })
     }
 
+    /// Whether both are one write, to which concurrent leaders have given an expiry.
+    pub(crate) fn is_same_write(&self, other: &Self) -> bool {
+        self.hlc == other.hlc && !self.is_part() && self.is_copy_of(other)
+    }
+
     /// Whether both renew one value: under the same dot, or as two attempts of one request.
     fn renews_same_value(&self, other: &Self) -> bool {
         // A copy without its payload keeps only its name.
@@ -37,9 +42,9 @@ impl Entry {
 }
 
 impl Object {
-    /// The origin for a renewal of this object's live winner. There is none if a newer sibling has
-    /// expired: a leader with a slower clock may renew that sibling, and each renewal would remove
-    /// the other.
+    /// The origin for a renewal by the log, which replaces all siblings. There is none if a newer
+    /// sibling has expired: a leader with a slower clock may renew that sibling, and each renewal
+    /// would remove the other.
     pub(crate) fn origin_for(&self, renewed: &Entry) -> Option<Dot> {
         if planted(ExtraBug::RenewalRevives) {
             return None;

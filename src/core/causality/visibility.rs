@@ -5,7 +5,8 @@
 //!    An overwritten value of the consensus log is never shown (`overwrite.rs`).
 //! 3. The remaining siblings are *live*. The highest timestamp wins, and then the highest dot.
 //! 4. Of several live copies of one value, only the newest is shown. Expiry comes first, so an
-//!    expired copy never hides a live one.
+//!    expired copy never hides a live one. Concurrent changes of expiry are equally new, and the
+//!    one that lasts longest is shown, because the value is there until then.
 //! 5. The parts of a convergent value are live together or not at all (`parts.rs`).
 //! 6. A key without a live sibling is absent. Tombstones and metadata show nothing.
 //!
@@ -59,7 +60,21 @@ impl Object {
 
     /// The sibling that plain reads show at `unix_ms`: the winner among those not yet expired.
     pub(crate) fn live_winner(&self, unix_ms: u64) -> Option<&Entry> {
-        self.live(unix_ms).max_by_key(|entry| entry.rank())
+        let winner = self.live(unix_ms).max_by_key(|entry| entry.rank())?;
+        Some(if self.entries.len() > 1 { self.longest_copy(winner) } else { winner })
+    }
+
+    /// The copy of a sibling's write that has the latest expiry.
+    #[cold]
+    fn longest_copy<'a>(&'a self, entry: &'a Entry) -> &'a Entry {
+        let end_ms = |copy: &&Entry| lasts_until_ms(self.expiry_ms_of(copy));
+        let is_longer = |copy: &&Entry| {
+            copy.expiry_ms != entry.expiry_ms
+                && copy.is_same_write(entry)
+                && end_ms(copy) > end_ms(&entry)
+                && !self.is_overwritten(copy)
+        };
+        self.entries.iter().filter(is_longer).max_by_key(end_ms).unwrap_or(entry)
     }
 
     /// The siblings that have neither expired at `unix_ms` nor been overwritten.
@@ -117,6 +132,11 @@ impl Object {
                 shown.remove(index);
             } else {
                 index += 1;
+            }
+        }
+        if shown.len() < self.entries.len() && !self.has_parts() {
+            for entry in &mut shown {
+                *entry = self.longest_copy(entry);
             }
         }
         shown

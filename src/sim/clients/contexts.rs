@@ -7,7 +7,7 @@ use peerage_core::hash::Key;
 
 use super::Client;
 use super::io::Io;
-use crate::oracle::{Claim, Seen};
+use crate::oracle::{Claim, Seen, WriteId};
 use crate::scenario::{Context, Forgery};
 
 /// A counter value that no node reaches during a run.
@@ -63,7 +63,9 @@ impl Client {
             let is_once = io.id_of_write(self.index).is_none();
             let shown =
                 io.connections[self.index].shown.remove(key).filter(|_| uses_shown && is_once);
-            let claim = shown.map_or(Claim::Known, |value| {
+            let shown = shown.filter(|&(_, reads, _)| io.connections[self.index].reads < reads);
+            let claim = shown.map_or(Claim::Known, |(value, _, until_us)| {
+                io.truth.history.shown_until_us.insert(WriteId(io.truth.writes + 1), until_us);
                 Claim::Shown(
                     io.truth.history.seen_by(io.truth.partition(key), key, &[value]).at_most,
                 )

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use peerage_core::api::Consistency;
+use peerage_core::bounds::Bound;
 use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use serde::Deserialize;
@@ -419,6 +420,8 @@ impl Client {
         };
         pending.note_in_journal(io.env, client, Some(bytes));
         if matches!(pending.kind, Kind::Ordered(_)) {
+            let items = bytes.iter().skip_while(|&&it| it != b'[').filter(|&&it| it == b',');
+            io.connections[client].reads += 1 + items.count() as u64;
             let fate = self.ordered.on_answer(io, client, bytes, pending.expect);
             return self.end_attempt(io, fate);
         }
@@ -539,7 +542,11 @@ impl Client {
             let shown = std::slice::from_ref(&value);
             io.truth.history.shown(partition, key, shown, None);
             io.truth.history.check_expiry(partition, key, shown, reply_ms, Some(reader));
-            io.connections[self.index].shown.insert(key.clone(), value);
+            let connection = &mut io.connections[self.index];
+            connection.reads += 1;
+            let reads = connection.reads + Bound::RememberedReads.get();
+            let until_us = reader.began_us + Bound::RememberedReadMs.get() * 1_000;
+            connection.shown.insert(key.clone(), (value, reads, until_us));
         }
     }
 

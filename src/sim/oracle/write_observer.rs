@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Cause;
+use peerage_core::bounds::Bound;
 use peerage_core::causality::{Dot, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX};
+use peerage_core::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX};
 use peerage_core::ordering::OrderBy;
 use peerage_core::shard::{Batch, Record, Seq};
 use peerage_core::store::Damage;
@@ -235,7 +236,7 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
 fn is_at_the_cap(record: &Record) -> bool {
     let entries = &record.object.entries;
     let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-    entries.len() >= LOSERS_MAX || bytes + VALUE_BYTES_MAX > LOSER_BYTES_MAX
+    entries.len() >= Bound::Losers.count() || bytes + VALUE_BYTES_MAX > LOSER_BYTES_MAX
 }
 
 #[cfg(test)]

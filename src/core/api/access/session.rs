@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::api::audience::Audience;
 use crate::api::{Access, Consistency, Level, PlacedBucket, WriteContext};
+use crate::bounds::Bound;
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::{SESSION_SHOWN_KEYS_MAX, SESSION_SHOWN_MS};
+use crate::marks::sometimes;
 use crate::time::Mono;
 
 /// The newline-JSON commands that take part in a session: those that read or write named keys.
@@ -104,7 +105,8 @@ impl Session {
         if self.waiting.is_used_up(token) {
             return;
         }
-        if self.shown.values.len() == SESSION_SHOWN_KEYS_MAX {
+        if self.shown.values.len() == Bound::RememberedReads.count() {
+            sometimes!("a connection forgot its oldest read");
             self.shown.values.pop_front();
             self.shown.marks.pop_front();
         }
@@ -117,8 +119,12 @@ impl Session {
     pub fn take_context(&mut self, key: &Key, now: Mono) -> WriteContext {
         self.waiting.note_written(key.token);
         match self.shown.take(key.token) {
-            Some((context, at)) if now.ms_since(at) <= SESSION_SHOWN_MS => context,
-            Some(_) | None => WriteContext::Known,
+            Some((context, at)) if now.ms_since(at) <= Bound::RememberedReadMs.get() => context,
+            Some(_) => {
+                sometimes!("a read was too old to be the context of a write");
+                WriteContext::Known
+            }
+            None => WriteContext::Known,
         }
     }
 
@@ -183,7 +189,7 @@ impl Waiting {
         if self.taken == self.answered {
             return;
         }
-        if self.written.len() == SESSION_SHOWN_KEYS_MAX {
+        if self.written.len() == Bound::RememberedReads.count() {
             self.forgotten = self.written.pop_front().map_or(self.taken, |(call, _)| call);
         }
         self.written.push_back((self.taken, token));
@@ -218,6 +224,7 @@ fn mark(token: Token) -> u32 {
 mod tests {
     use super::*;
     use crate::causality::{Actor, Dot};
+    use crate::limits::{SESSION_SHOWN_KEYS_MAX, SESSION_SHOWN_MS};
 
     #[test]
     fn a_write_uses_up_what_was_shown_and_old_memories_fade() {

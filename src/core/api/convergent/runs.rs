@@ -8,13 +8,12 @@
 //! that, a share in a chunk is followed by its [`History`].
 //!
 //! A reset is hidden, and is purged after a minute, but not before every replica has it, so deleted
-//! counters take space while a node is away. A reset is exact unless a node goes on counting
-//! through 16 restarts before it hears of it, or the reset has a context token that covers
-//! increments which its leader has not received.
+//! counters take space while a node is away. A reset is exact unless it has a context token that
+//! covers increments which its leader has not received.
 //!
 //! A counter has one share for each node that has led an increment. A share takes about 15 bytes
-//! for each of that node's last 16 starts. The share of a node that has left the cluster stays
-//! until the key is set or deleted.
+//! for each of that node's last 16 starts. Older runs are added up once every replica has reported
+//! its resets. The share of a node that has left the cluster stays until the key is set or deleted.
 
 use std::collections::BTreeMap;
 
@@ -23,15 +22,15 @@ use serde::{Deserialize, Serialize};
 
 use super::entries::Part;
 use super::spans::{self, is_cut, is_span};
+use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Entry, RESET_TAG};
+use crate::marks::sometimes;
 use crate::ordering::OrderBy;
 use crate::planted::{ExtraBug, planted};
 use crate::time::Hlc;
 
-/// The most runs of one node. A reset is exact unless the node restarts so often before it arrives.
-const RUNS_MAX: usize = 16;
-/// The most totals in a history.
-const HISTORY_MAX: usize = 32;
+/// The fewest bytes that a run and its actor take.
+const RUN_BYTES_MIN: usize = 5;
 
 /// The earlier totals of each actor's run, each after the increment with that number.
 type History = BTreeMap<Actor, Vec<(u64, i128)>>;
@@ -70,15 +69,19 @@ impl Runs {
     /// Adds the increment with this dot to the runs of its node.
     pub(crate) fn add(&mut self, Dot { actor, seq }: Dot, by: i128, resets: &Self) {
         self.0.retain(|&actor, run| resets.rest(actor, run).is_some());
-        if self.0.len() >= RUNS_MAX
-            && !self.0.contains_key(&actor)
-            && let Some((oldest, run)) = self.0.pop_first()
-            && let Some(next) = self.0.values_mut().next()
-        {
-            next.carried = next.carried.wrapping_add(resets.rest(oldest, &run).unwrap_or(0));
-        }
         let run = self.0.entry(actor).or_insert(Run { span: (seq, seq), ..Run::default() });
         (run.span.1, run.total) = (seq, run.total.wrapping_add(by));
+    }
+
+    /// Adds the older runs to the one that begins with this dot. A reset that has seen only some of
+    /// them could no longer be applied, so every such reset must be among `resets`.
+    pub(crate) fn fold_into(&mut self, Dot { actor, seq }: Dot, resets: &Self) {
+        if self.0.get(&actor).is_some_and(|run| run.span.0 == seq) {
+            sometimes!("the oldest runs of a counter were added up");
+            let kept = Self(self.0.split_off(&actor));
+            let older = std::mem::replace(self, kept).sum(resets);
+            self.0.entry(actor).and_modify(|run| run.carried = run.carried.wrapping_add(older));
+        }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -94,15 +97,34 @@ impl Runs {
         }
     }
 
-    /// Forgets the oldest runs of each node beyond what two of its shares can have.
-    fn shorten(&mut self) {
+    /// Forgets the oldest runs of each node beyond what the shares and resets in `seen` need.
+    fn shorten(&mut self, seen: &[Entry]) {
+        let mut most = 2 * Bound::CounterRuns.count();
+        for entry in seen.iter().filter(|_| self.0.len() > 2 * Bound::CounterRuns.count()) {
+            let actors: Vec<Actor> = Self::of([entry].into_iter()).0.into_keys().collect();
+            let by_node = actors.chunk_by(|one, other| one.tag() == other.tag());
+            most = by_node.map(<[Actor]>::len).fold(most, usize::max);
+        }
         let actors: Vec<Actor> = self.0.keys().copied().collect();
         for of_node in actors.chunk_by(|one, other| one.tag() == other.tag()) {
-            for actor in of_node.iter().rev().skip(2 * RUNS_MAX) {
+            for actor in of_node.iter().rev().skip(most) {
                 self.0.remove(actor);
             }
         }
     }
+}
+
+/// If an entry is a share with too many runs, the first dot of the oldest run that should stay.
+pub(crate) fn fold_point(share: &Entry) -> Option<Dot> {
+    let most = Bound::CounterRuns.count();
+    if share.payload.len() <= most * RUN_BYTES_MIN
+        || !matches!(Part::of(share), Some(Part::Runs | Part::FieldRuns))
+    {
+        return None;
+    }
+    let Runs(runs) = Runs::of([share].into_iter());
+    let (&actor, run) = runs.iter().nth_back(most - 1).filter(|_| runs.len() > most)?;
+    Some(Dot { actor, seq: run.span.0 })
 }
 
 /// Whether removing an entry needs [`record_resets`].
@@ -118,7 +140,7 @@ pub(crate) fn with_history(share: &[u8], former: &Entry) -> Bytes {
     let (actor, run) = (former.dot.actor, runs.0.get(&former.dot.actor));
     history.entry(actor).or_default().extend(run.map(|run| (run.span.1, run.total)));
     history.retain(|_, totals| !totals.is_empty());
-    if history.values().map(Vec::len).sum::<usize>() > HISTORY_MAX
+    if history.values().map(Vec::len).sum::<usize>() > Bound::CounterTotals.count()
         && let Some(oldest) = history.values_mut().next()
     {
         oldest.remove(0);
@@ -143,6 +165,7 @@ pub(super) fn deleted_runs(entries: &[Entry], is_live: impl Fn(Dot) -> bool) -> 
             let totals = decode_with_history(share).1.remove(&actor).into_iter().flatten();
             let mut totals = totals.chain([(run.span.1, run.total)]);
             let last = totals.rfind(|&(seq, _)| seq >= run.span.0 && is_dead(seq));
+            sometimes!("a counter had forgotten its total at a delete", last.is_none());
             let Some(last) = last else { return false };
             (run.span.1, run.total) = last;
             let resets = entries.iter().filter(|it| it.is_reset() && it.path == share.path);
@@ -179,7 +202,7 @@ pub(crate) fn record_resets(
     });
     for (path, seen) in counters {
         let mut runs = Runs::of(seen.iter());
-        runs.shorten();
+        runs.shorten(&seen);
         let reset = Entry::register(next_dot(), hlc, runs.encode());
         entries.push(Entry { tag: RESET_TAG, path, expiry_ms: unix_ms.max(1), ..reset });
     }

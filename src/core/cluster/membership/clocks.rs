@@ -23,8 +23,8 @@ use crate::time::{ClockCheck, ClockRange, MedianClock, Mono, Now};
 const INTERVAL_MS: u64 = 2_000;
 /// Time between two rounds of questions and verdicts, in milliseconds.
 const ROUND_MS: u64 = 250;
-/// Most members that one round asks.
-const REQUESTS_MAX: usize = 25;
+/// Most members that one round asks, unless an interval would then be too short to ask them all.
+const REQUESTS_MAX: u64 = 25;
 /// Age at which a reading no longer counts, in milliseconds. It is also how long a node that has
 /// just started waits for a verdict.
 const READING_MS_MAX: u64 = 30_000;
@@ -63,6 +63,8 @@ pub(crate) struct Clocks {
     slowest_ms: Option<i64>,
     /// The median that the shards know of.
     median: MedianClock,
+    /// The same for the time of the oldest reading.
+    read_since: Option<Mono>,
     /// The clocks of the last round, until the shell has passed them on.
     new_range: Option<ClockRange>,
     /// Changed round-trip times, until the shell has passed them on.
@@ -73,6 +75,8 @@ pub(crate) struct Clocks {
 struct Peer {
     /// When the peer was last asked; only the answer to that question counts.
     asked: Option<Mono>,
+    /// When the last question that it has answered was asked.
+    answered: Mono,
     /// The origin of the peer's clock in milliseconds, and the time of that reading.
     reading: Option<(i64, Mono)>,
     round_trip: Samples,
@@ -93,6 +97,7 @@ impl Clocks {
             fastest_us: None,
             slowest_ms: None,
             median: MedianClock::default(),
+            read_since: None,
             new_range: None,
             new_round_trips: None,
         }
@@ -107,6 +112,7 @@ impl Clocks {
         let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.asked == Some(asked)) else {
             return;
         };
+        peer.answered = asked;
         peer.round_trip.add(now.ms_since(asked));
         let read_us = i64::try_from(unix_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
         self.fastest_us = self.fastest_us.max(Some(read_us.saturating_sub_unsigned(now.0)));
@@ -157,12 +163,15 @@ impl Clocks {
         }
         self.next_round = now.plus_ms(ROUND_MS);
         self.peers.retain(|node, _| roles.contains_key(node));
+        let mut read_since = None;
         if link.layout.supports(Capability::ClockChecks) {
             let mut requests = 0;
+            let most = REQUESTS_MAX.max((roles.len() as u64).div_ceil(INTERVAL_MS / ROUND_MS));
             for &node in roles.keys().filter(|&&node| node != cx.me && cx.links.reaches(node)) {
                 let peer = self.peers.entry(node).or_default();
+                read_since = Some(peer.answered.min(read_since.unwrap_or(now)));
                 let is_due = peer.asked.is_none_or(|at| now.ms_since(at) >= INTERVAL_MS);
-                if is_due && requests < REQUESTS_MAX {
+                if is_due && requests < most {
                     requests += 1;
                     peer.asked = Some(now);
                     cx.out.send_now(node, Message::ClockQuestion { asked: now });
@@ -172,7 +181,7 @@ impl Clocks {
         let origins = self.origins(cx);
         let mut sorted: Vec<i64> = origins.values().copied().collect();
         sorted.order_by(Ord::cmp);
-        self.update_range(&sorted);
+        self.update_range(&sorted, read_since);
         self.update_check(cx, &sorted);
         self.update_round_trips(cx);
         self.update_report(cx, &origins);
@@ -180,8 +189,8 @@ impl Clocks {
 
     /// Sends the shards the range of clocks after new answers. It also does so without any if a
     /// member with a slower clock is reachable again, because leaders must backdate from its clock,
-    /// and if the median has moved.
-    fn update_range(&mut self, origins: &[i64]) {
+    /// and if the median or the time of the oldest reading has moved.
+    fn update_range(&mut self, origins: &[i64], read_since: Option<Mono>) {
         let (slowest_ms, median) = (origins.first().copied(), MedianClock::of(origins));
         let is_slower = |ms: i64| {
             self.slowest_ms.is_none_or(|told| ms.saturating_add_unsigned(CHANGE_MS_MIN) < told)
@@ -190,12 +199,13 @@ impl Clocks {
         let fastest_us = self.fastest_us.take().or(unanswered);
         if fastest_us.is_some() {
             self.slowest_ms = slowest_ms;
-        } else if median.is_near(self.median, CHANGE_MS_MIN) {
+        } else if median.is_near(self.median, CHANGE_MS_MIN) && read_since == self.read_since {
             return;
         }
-        self.median = median;
+        (self.median, self.read_since) = (median, read_since);
         let fastest_us = fastest_us.unwrap_or(i64::MIN);
-        self.new_range = Some(ClockRange { fastest_us, slowest_ms: self.slowest_ms, median });
+        self.new_range =
+            Some(ClockRange { fastest_us, slowest_ms: self.slowest_ms, median, read_since });
     }
 
     fn update_round_trips(&mut self, cx: &mut Context) {

@@ -16,7 +16,8 @@ use crate::api::collection::stream::{
 };
 use crate::api::collection::{Kind, Pair, Tree, list};
 use crate::api::{Fault, Upload};
-use crate::limits::{COLLECTION_PAGE_BYTES, UPLOAD_IDLE_MS};
+use crate::bounds::Bound;
+use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::redis::{Refusal, aborted};
 
 /// Adds one part. After an error the keyspace must be dropped.
@@ -51,7 +52,7 @@ pub(super) fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Re
         stored.expiry_ms = keyspace.new_expiry_ms(key, expiry);
         keyspace.set(key, stored);
     }
-    keyspace.set_expiry(after, keyspace.unix_ms() + UPLOAD_IDLE_MS);
+    keyspace.set_expiry(after, keyspace.unix_ms() + Bound::UploadIdleMs.get());
     Ok(())
 }
 

@@ -7,17 +7,21 @@
 //!
 //! A shard that may not know that clock is *unsure*, and its writes first read a majority and are
 //! timestamped above what they find. It is unsure for a moment after it has noticed a faster clock
-//! or a member has come or gone, and while it is cut off from a member that others can reach. A
-//! wall clock that jumps ahead, or far behind all others, is followed only when every other node
-//! has had time to notice.
+//! or a member has come or gone, and while it is cut off from a member that others can reach.
+//!
+//! A reading of a peer's clock is a lease, counted from the question, and a shard is also unsure
+//! once a lease has ended. A wall clock that jumps ahead is followed only after the time of a
+//! lease. By then every other node has either noticed it or is unsure, however long it was paused.
 
+use crate::bounds::Bound;
 use crate::cluster::{Health, View};
 use crate::limits::CLOCK_SKEW_MS_MAX;
+use crate::marks::sometimes;
 use crate::time::{ClockRange, Hlc, Mono, Now};
 
-/// The time in which every node notices a faster clock, in milliseconds. It exceeds the interval of
-/// the control plane's comparisons.
-const NOTICE_MS: u64 = 3_000;
+/// The time in which every node notices a clock that is far behind, in milliseconds. It exceeds the
+/// interval of the control plane's comparisons.
+const FALLBACK_MS: u64 = 3_000;
 /// A lead of up to this many microseconds is within the resolution of wall clocks.
 const RESOLUTION_US: i64 = 1_000;
 /// The clock loses one part in this many while no wall clock confirms it. Otherwise the noise of
@@ -41,6 +45,8 @@ pub(crate) struct WriteClock {
     /// The origin of the slowest peer's wall clock, in milliseconds.
     slowest_ms: Option<i64>,
     unsure_until: Mono,
+    /// When the first lease on the clock of a reachable member ends.
+    lease_end: Option<Mono>,
     is_cut_off: bool,
 }
 
@@ -48,6 +54,7 @@ impl WriteClock {
     /// Takes the wall clocks that other members have reported lately.
     pub(crate) fn report(&mut self, range: ClockRange) {
         (self.reported_us, self.slowest_ms) = (Some(range.fastest_us), range.slowest_ms);
+        self.lease_end = range.read_since.map(|since| since.plus_ms(Bound::ClockLeaseMs.get()));
     }
 
     /// The time from which the log backdates its writes. It is `own`, unless a member is too far
@@ -105,7 +112,9 @@ impl WriteClock {
 
     /// Whether an acknowledged write may have a later timestamp than [`WriteClock::read`] gives.
     pub(crate) fn is_unsure(&self, now: Mono) -> bool {
-        self.is_cut_off || now < self.unsure_until
+        let has_lapsed = self.lease_end.is_some_and(|end| end <= now);
+        sometimes!("the reading of a peer's clock was too old to date a write", has_lapsed);
+        has_lapsed || self.is_cut_off || now < self.unsure_until
     }
 
     /// Ends the doubt, as if every node had had time to notice the fastest clock.
@@ -127,7 +136,7 @@ impl WriteClock {
         let is_slowest =
             self.slowest_ms.is_some_and(|ms| !is_plausible(ms.saturating_mul(1_000), now));
         let since = *self.behind_since.get_or_insert(now.mono);
-        if self.origin_us.is_none() || !is_slowest || now.mono.ms_since(since) >= NOTICE_MS {
+        if self.origin_us.is_none() || !is_slowest || now.mono.ms_since(since) >= FALLBACK_MS {
             self.set(own_us, now);
         }
     }
@@ -147,7 +156,7 @@ impl WriteClock {
             return;
         }
         match self.ahead.filter(|_| is_lasting) {
-            Some((since, first_us)) if now.mono.ms_since(since) >= NOTICE_MS => {
+            Some((since, first_us)) if now.mono.ms_since(since) >= Bound::ClockLeaseMs.get() => {
                 self.ahead = None;
                 if self.lead_us(first_us, now) > 0 {
                     self.set(wall_us.min(first_us), now);
@@ -167,7 +176,7 @@ impl WriteClock {
     }
 
     fn doubt(&mut self, now: Mono) {
-        self.unsure_until = now.plus_ms(NOTICE_MS);
+        self.unsure_until = now.plus_ms(Bound::ClockLeaseMs.get());
     }
 }
 
@@ -195,7 +204,7 @@ mod tests {
     const START_MS: u64 = 1_767_225_600_000;
 
     fn range(fastest_us: i64, slowest_ms: Option<i64>) -> ClockRange {
-        ClockRange { fastest_us, slowest_ms, median: MedianClock::default() }
+        ClockRange { fastest_us, slowest_ms, median: MedianClock::default(), read_since: None }
     }
 
     /// The moment `ms` after the start, on a node whose wall clock is `ahead_ms` ahead.
@@ -229,6 +238,21 @@ mod tests {
             clock.report(range(fastest_us, None));
             assert_eq!(lead_ms(&mut clock, at(ms, 0)), 0);
             assert!(!clock.is_unsure(at(ms, 0).mono));
+        }
+    }
+
+    #[test]
+    fn a_node_that_hears_nothing_is_unsure_before_a_peer_follows_its_jump() {
+        for lease_ms in [Bound::ClockLeaseMs.least(), Bound::ClockLeaseMs.real()] {
+            crate::bounds::with(&[(Bound::ClockLeaseMs, lease_ms)], || {
+                let (mut paused, mut jumping) = (WriteClock::default(), WriteClock::default());
+                paused.report(ClockRange { read_since: Some(Mono(0)), ..range(0, None) });
+                jumping.advance(at(0, 0));
+                for ms in (0..4_000).step_by(100) {
+                    let has_followed = lead_ms(&mut jumping, at(ms, 5_000)) > 0;
+                    assert_eq!(paused.is_unsure(at(ms, 0).mono), has_followed, "{ms}");
+                }
+            });
         }
     }
 

@@ -145,6 +145,8 @@ pub struct History {
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
     renewals: BTreeMap<(Key, RequestId), WriteId>,
+    /// For each write after a plain read, until when its connection must remember that read.
+    pub(crate) shown_until_us: BTreeMap<WriteId, u64>,
     /// Writes of a batch, which must be applied once the batch is logged.
     owed: BTreeSet<WriteId>,
 }
@@ -331,7 +333,10 @@ impl History {
                     copies.extend(at_most.difference(&past));
                     Some(at_most)
                 }
-                Claim::Shown(at_most) => Some(at_most),
+                Claim::Shown(at_most) => {
+                    let until_us = mint.write.and_then(|id| self.shown_until_us.get(&id));
+                    until_us.is_none_or(|&us| self.now_us <= us).then_some(at_most)
+                }
             };
             if let Some(at_most) = at_most {
                 perhaps.extend(at_most);

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Workspace;
 use crate::api::Read;
+use crate::bounds::Bound;
 use crate::causality::Dot;
 use crate::hash::{Key, Token};
-use crate::limits::LOG_DELETIONS_MAX;
+use crate::marks::sometimes;
 
 /// The fewest deletes that a log remembers, however many partitions there are.
 const DELETIONS_MIN: usize = 64;
@@ -34,7 +35,7 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
         let is_busy =
             workspace.layout.as_ref().is_some_and(|layout| layout.is_single_partition(key.bucket));
         let deletions = &mut workspace.deletions;
-        let capacity = if is_busy { LOG_DELETIONS_MAX } else { deletions.capacity };
+        let capacity = if is_busy { Bound::WatchedDeletes.count() } else { deletions.capacity };
         let [newer, older] = &mut deletions.watched;
         newer.entry(key.token).or_insert_with(|| older.remove(&key.token).unwrap_or(position.seq));
         if newer.len() >= capacity {
@@ -50,7 +51,8 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
 impl Deletions {
     /// For a leader that continues after the dot `since`, in a ring of `partitions` partitions.
     pub(crate) fn new(since: Dot, partitions: u16) -> Self {
-        let capacity = (LOG_DELETIONS_MAX / usize::from(partitions)).max(DELETIONS_MIN);
+        let most = Bound::WatchedDeletes.count();
+        let capacity = (most / usize::from(partitions)).max(DELETIONS_MIN).min(most);
         Self { since, capacity, ..Self::default() }
     }
 
@@ -58,6 +60,7 @@ impl Deletions {
         if self.keys.len() >= self.capacity
             && let Some((seq, _)) = self.keys.pop_front()
         {
+            sometimes!("a leader forgot a delete that WATCH may need");
             self.since.seq = seq;
         }
         self.keys.push_back((dot.seq, token));

@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::api::transaction::Arrival;
+use crate::bounds::Bound;
+use crate::marks::sometimes;
 use crate::shard::protocol::steps::{AttemptId, Permit, Step};
 use crate::time::Mono;
-
-/// How long an unused permit outlasts the patience of its transaction, in milliseconds.
-const KEPT_MS: u64 = 120_000;
-/// The most permits that a leader keeps. The youngest transaction gives way.
-const PERMITS_MAX: usize = 16_384;
 
 #[derive(Debug, Default)]
 pub(super) struct Permits {
@@ -29,13 +26,17 @@ impl Permits {
     /// if a later attempt has begun.
     pub(super) fn grant(&mut self, step: &Step, fresh: Permit, now: Mono) -> Option<Permit> {
         if now >= self.next_sweep {
-            self.next_sweep = now.plus_ms(KEPT_MS);
+            self.next_sweep = now.plus_ms(Bound::PermitMs.get());
+            let before = self.grants.len();
             self.grants.retain(|_, grant| now < grant.until);
+            sometimes!("an unused permit expired", self.grants.len() < before);
         }
-        if self.grants.len() >= PERMITS_MAX {
+        if self.grants.len() >= Bound::Permits.count() && !self.grants.contains_key(&step.id.age) {
+            sometimes!("a permit was dropped at the limit");
             self.grants.pop_last();
         }
-        let (id, until) = (step.id, now.plus_ms(KEPT_MS + u64::from(step.patience_ms)));
+        let (id, until) =
+            (step.id, now.plus_ms(Bound::PermitMs.get() + u64::from(step.patience_ms)));
         let new = Grant { attempt: id.number, permit: fresh, until };
         let grant = self.grants.entry(id.age).or_insert(new);
         *grant = if grant.attempt < id.number { new } else { Grant { until, ..*grant } };

@@ -18,9 +18,10 @@ use bytes::Bytes;
 
 use crate::api::Fault;
 use crate::api::collection::paged::{Generation, PageId};
+use crate::bounds::Bound;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{BucketId, Key, PartitionId};
-use crate::limits::{SNAPSHOT_IDLE_MS, SNAPSHOTS_MAX};
+use crate::limits::SNAPSHOTS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::aborted;
@@ -86,7 +87,7 @@ impl Snapshots {
         if let Some(idle) = others.into_iter().flatten().min_by_key(|snapshot| snapshot.expiry) {
             self.close(partition, idle.id);
         }
-        let expiry = now.plus_ms(SNAPSHOT_IDLE_MS);
+        let expiry = now.plus_ms(Bound::SnapshotIdleMs.get());
         let snapshot =
             Snapshot { id, extent, position: None, expiry, former: Some(Former::default()) };
         self.open.entry(partition).or_default().push(snapshot);
@@ -108,7 +109,7 @@ impl Snapshots {
         let mut open = self.open.get_mut(&partition).into_iter().flatten();
         let snapshot =
             open.find(|snapshot| snapshot.id == id && snapshot.covers(key)).ok_or_else(lost)?;
-        snapshot.expiry = now.plus_ms(SNAPSHOT_IDLE_MS);
+        snapshot.expiry = now.plus_ms(Bound::SnapshotIdleMs.get());
         snapshot.former.as_ref().ok_or_else(|| {
             aborted(String::from(
                 "the writes since the snapshot was opened have outgrown its memory",
@@ -181,7 +182,10 @@ impl Snapshots {
     pub(super) fn expire(&mut self, now: Mono) {
         if self.deadline.is_some_and(|deadline| deadline <= now) {
             for partition in self.open.keys().copied().collect::<Vec<_>>() {
-                self.drop_if(partition, |snapshot| snapshot.expiry <= now);
+                self.drop_if(partition, |snapshot| {
+                    sometimes!("an unused snapshot was closed", snapshot.expiry <= now);
+                    snapshot.expiry <= now
+                });
             }
             self.deadline = self.open.values().flatten().map(|snapshot| snapshot.expiry).min();
         }

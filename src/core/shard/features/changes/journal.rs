@@ -12,9 +12,10 @@ use smallvec::SmallVec;
 use super::watchers::Watchers;
 use crate::api::changes::KeyFilter;
 use crate::api::{Cause, chunk_owner};
+use crate::bounds::Bound;
 use crate::causality::{Dots, NodeId, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS, JOURNAL_KEPT_MS};
+use crate::limits::EXPIRY_CHECK_MS;
 use crate::marks::sometimes;
 use crate::ordering::CollectMap;
 use crate::planted::{ExtraBug, planted};
@@ -159,7 +160,7 @@ impl Journal {
 
     /// Extends the journal's life. Returns `false` if there is no journal.
     pub(super) fn extend(&mut self) -> bool {
-        let until = self.now.mono.plus_ms(JOURNAL_KEPT_MS);
+        let until = self.now.mono.plus_ms(Bound::JournalKeptMs.get());
         self.active.as_mut().map(|entries| entries.kept_until = until).is_some()
     }
 
@@ -180,14 +181,15 @@ impl Journal {
             floors: clocks.into_iter().map(floor).collect_map(),
             expiring: Expiring::default(),
             watchers: Watchers::default(),
-            kept_until: self.now.mono.plus_ms(JOURNAL_KEPT_MS),
+            kept_until: self.now.mono.plus_ms(Bound::JournalKeptMs.get()),
         }));
     }
 
     /// Returns the requests to wake.
     pub(super) fn on_timer(&mut self) -> Vec<(NodeId, CallId)> {
         let now = self.now;
-        self.active.take_if(|entries| entries.kept_until <= now.mono);
+        let unread = self.active.take_if(|entries| entries.kept_until <= now.mono);
+        sometimes!("a journal of the change feed had no reader left", unread.is_some());
         let Some(entries) = &mut self.active else { return Vec::new() };
         for _ in 0..EXPIRIES_MAX {
             let Some(change) = entries.expiring.take_due(now.unix_ms) else { break };
@@ -208,7 +210,7 @@ impl Entries {
             return;
         }
         // A purge is dated by the latest expiry that it can have removed.
-        let age_ms = if *cause == Cause::Expiry { EXPIRED_KEPT_MS } else { 0 };
+        let age_ms = if *cause == Cause::Expiry { Bound::ExpiredKeptMs.get() } else { 0 };
         let at_ms = unix_ms.saturating_sub(age_ms);
         // Repair may deliver a chunk after its head has been reported.
         let owner = chunk_owner(key);
@@ -295,7 +297,8 @@ impl Floor {
     /// The floor of a partition whose past is unknown. Any value that may have been purged by now
     /// counts as missing.
     fn new(clock: PartitionClock, unix_ms: u64) -> Self {
-        let at_ms = if clock.is_empty() { 0 } else { unix_ms.saturating_sub(EXPIRED_KEPT_MS) };
+        let at_ms =
+            if clock.is_empty() { 0 } else { unix_ms.saturating_sub(Bound::ExpiredKeptMs.get()) };
         Self { clock, at_ms, ..Self::default() }
     }
 }

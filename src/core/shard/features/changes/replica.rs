@@ -12,9 +12,10 @@ use super::journal::{Change, Entries, Journal};
 use super::keep_journal;
 use crate::api::deadline::Deadline;
 use crate::api::{Read, Scan, is_split};
+use crate::bounds::Bound;
 use crate::causality::{Entry, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{CHANGES_BYTES_MAX, EXPIRED_KEPT_MS};
+use crate::limits::CHANGES_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::changes::{
@@ -127,7 +128,7 @@ impl PollOp {
         };
         // Every value that expired before this time has been purged, and so is in the journal.
         let purged_ms = expiry::earliest_purge_ms(cx);
-        let settled_ms = purged_ms.saturating_sub(EXPIRED_KEPT_MS + PURGE_DELAY_MS);
+        let settled_ms = purged_ms.saturating_sub(Bound::ExpiredKeptMs.get() + PURGE_DELAY_MS);
         let (offset, settled_ms) = (entries.end(), settled_ms.min(cx.now.unix_ms));
         let end = Bookmark { node: me.tag(), journal: entries.id, offset, settled_ms };
         let (mut served, mut declined) = (BTreeMap::new(), Vec::new());

@@ -17,6 +17,8 @@ use super::{BroadcastOp, Redis, TransactionOp};
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Statement, Transaction};
 use crate::api::{Capability, Command, Fault, Op, Outcome, Reply, Request, functions_bucket};
+use crate::bounds::Bound;
+use crate::marks::sometimes;
 use crate::redis::eval::{self, Environment, Keyspace, Stop};
 use crate::redis::functions::{self, FETCH, KEY, Libraries};
 use crate::redis::script::function::is_call;
@@ -26,9 +28,6 @@ use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requ
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::time::Mono;
 
-const LEASE_MS: u64 = 500;
-/// A lease with a margin for the drift of clocks.
-const EXPIRY_MS: u32 = 550;
 /// What the answers of all shards of one node add up to. A missing shard leaves less.
 const NODE_SHARE: u64 = 1 << 16;
 
@@ -64,6 +63,11 @@ struct ChangeOp {
     decided: Option<(Reply, Mono)>,
 }
 
+/// The time of a lease, with a margin for the drift of clocks.
+fn expiry_ms() -> u32 {
+    u32::try_from(Bound::FunctionLeaseMs.get() * 11 / 10).expect("a lease is short")
+}
+
 /// Whether a transaction is a FUNCTION command or calls a function.
 pub(super) fn are_used_by(transaction: &Transaction) -> bool {
     let uses = |statement| {
@@ -90,6 +94,7 @@ pub(super) fn begin(
         return TransactionOp::begin(cx, redis, origin, request, transaction);
     }
     if now >= copy.renew_at {
+        sometimes!("a lease of functions had ended", Mono(0) < copy.until && copy.until <= now);
         copy.renew_at = copy.until;
     }
     let deadline = Deadline::after(now, request.left_ms);
@@ -116,7 +121,7 @@ fn manage(
     if only_reads {
         return log_requests::submit_keyed(cx, origin, request);
     }
-    request.left_ms -= EXPIRY_MS.min(request.left_ms / 2);
+    request.left_ms -= expiry_ms().min(request.left_ms / 2);
     let id = cx.operations.open();
     log_requests::submit_keyed(cx, cx.origin_of(id, 0), request)?;
     cx.wait(id, Some(Box::new(ChangeOp { id, origin, decided: None })));
@@ -202,9 +207,11 @@ impl FetchOp {
             Some(Value::Null) => return self.ask(cx, copy),
             _ => return Err(Libraries::overwritten()),
         }
-        if *revocations == copy.revocations && asked_at.plus_ms(LEASE_MS) > copy.until {
-            copy.renew_at = asked_at.plus_ms(LEASE_MS / 2);
-            copy.until = asked_at.plus_ms(LEASE_MS);
+        if *revocations == copy.revocations
+            && asked_at.plus_ms(Bound::FunctionLeaseMs.get()) > copy.until
+        {
+            copy.renew_at = asked_at.plus_ms(Bound::FunctionLeaseMs.get() / 2);
+            copy.until = asked_at.plus_ms(Bound::FunctionLeaseMs.get());
         }
         copy.attach(&mut self.transaction);
         TransactionOp::begin(cx, redis, self.origin, self.request, self.transaction)
@@ -251,10 +258,10 @@ impl Operation for ChangeOp {
             {
                 return cx.finish(self.origin, reply);
             }
-            self.decided = Some((reply, cx.now.mono.plus_ms(EXPIRY_MS.into())));
+            self.decided = Some((reply, cx.now.mono.plus_ms(expiry_ms().into())));
             let all = Broadcast { scope: Scope::Cluster, notices: vec![Notice::RevokeFunctions] };
             // If this fails, the leases still expire.
-            let _ = BroadcastOp::begin(cx, redis, cx.origin_of(self.id, 1), &all, EXPIRY_MS);
+            let _ = BroadcastOp::begin(cx, redis, cx.origin_of(self.id, 1), &all, expiry_ms());
         }
         Some(self)
     }

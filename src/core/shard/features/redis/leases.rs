@@ -19,18 +19,16 @@ use super::Redis;
 use super::filter::{self, Filter};
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Capability, Command, Op, Request};
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::legacy;
+use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::pubsub::Topic;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
 use crate::shard::protocol::{Message, Seq, ShardId};
 use crate::time::Mono;
-
-const LEASE_MS: u64 = 1_000;
-const RENEWAL_MS: u64 = LEASE_MS / 2;
-const GRANT_MS: u64 = LEASE_MS + LEASE_MS / 10;
 
 /// A shard of another node.
 type Holder = (NodeId, u16);
@@ -90,7 +88,8 @@ impl Leases {
     /// Asks for the filters that are due. Call it for each broadcast with messages.
     pub(super) fn renew(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        let is_busy = now < mem::replace(&mut self.busy_until, now.plus_ms(LEASE_MS));
+        let is_busy =
+            now < mem::replace(&mut self.busy_until, now.plus_ms(Bound::SubscriptionLeaseMs.get()));
         let Some(view) =
             cx.view.get().filter(|_| is_busy && cx.view.supports(Capability::SubscriptionLeases))
         else {
@@ -99,12 +98,20 @@ impl Leases {
         for &node in view.members.keys().filter(|&&node| node != view.me && view.reaches(node)) {
             let lease = self.by_node.entry(node).or_default();
             if lease.announced.is_none() && lease.renew_at <= now {
+                let has_ended = Mono(0) < lease.until && lease.until <= now;
+                sometimes!("a lease of subscriptions had ended", has_ended);
                 lease.announced = Some(Filter::default());
-                lease.renew_at = now.plus_ms(RENEWAL_MS);
+                lease.renew_at = now.plus_ms(Bound::SubscriptionLeaseMs.get() / 2);
                 let notice = Notice::LeaseFilter { node: view.me, shard: cx.id.0 };
                 let id = cx.operations.open();
                 send(cx, id, 0, (node, 0), Scope::Node, notice);
-                cx.wait(id, Some(Box::new(RenewalOp { node, until: now.plus_ms(LEASE_MS) })));
+                cx.wait(
+                    id,
+                    Some(Box::new(RenewalOp {
+                        node,
+                        until: now.plus_ms(Bound::SubscriptionLeaseMs.get()),
+                    })),
+                );
             }
         }
         if self.by_node.len() >= view.members.len() {
@@ -161,7 +168,7 @@ impl Grants {
     /// Returns when the leases that were granted before a restart expire. Call this as early as
     /// possible after a start.
     pub(crate) fn note_running(&mut self, now: Mono) -> Mono {
-        *self.inherited_until.get_or_insert(now.plus_ms(GRANT_MS))
+        *self.inherited_until.get_or_insert(now.plus_ms(grant_ms()))
     }
 
     /// A repeated subscription of a connection is announced again, but counted only once.
@@ -186,7 +193,7 @@ impl Grants {
     }
 
     pub(super) fn grant(&mut self, now: Mono, holder: Holder) -> Filter {
-        self.holders.insert(holder, now.plus_ms(GRANT_MS));
+        self.holders.insert(holder, now.plus_ms(grant_ms()));
         if self.users.is_empty() { Filter::default() } else { self.filter.clone() }
     }
 
@@ -253,6 +260,11 @@ impl Operation for AnnouncementOp {
         redis.subscriptions.grants.open.remove(&self.first);
         None
     }
+}
+
+/// The time of a lease, with a margin for the drift of clocks.
+fn grant_ms() -> u64 {
+    Bound::SubscriptionLeaseMs.get() * 11 / 10
 }
 
 /// Sends a notice as a request of an operation.

@@ -7,11 +7,12 @@ use rand::RngExt;
 
 use super::readers::Readers;
 use super::sequence::Sequence;
-use super::{MESSAGE_KEYS_MAX, Peer, RENEWAL_MS, send};
+use super::{MESSAGE_KEYS_MAX, Peer, renewal_ms, send};
 use crate::api::Capability;
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::hash::Token;
-use crate::limits::{SHARDS_MAX, TRACKING_TIMEOUT_MS};
+use crate::limits::SHARDS_MAX;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::tracking::{KeyChange, Prefixes};
@@ -144,7 +145,8 @@ impl Listener {
             let node = |id| (id, Node { leases: vec![Lease::default()], unsent: Vec::new() });
             self.nodes.extend(reporting_nodes(cx).into_iter().map(node));
         }
-        let expiry = self.readers.expire(cx.now.unix_ms).map(|ms| now.plus_ms(ms.min(RENEWAL_MS)));
+        let expiry =
+            self.readers.expire(cx.now.unix_ms).map(|ms| now.plus_ms(ms.min(renewal_ms())));
         self.readers.evict(cx.memory.tracking_bytes());
         self.route_tokens(cx);
         self.send_updates(cx);
@@ -200,7 +202,7 @@ impl Listener {
     fn send_updates(&mut self, cx: &mut Context<'_>) {
         let is_renewal = self.renew_at <= cx.now.mono;
         if is_renewal {
-            self.renew_at = cx.now.mono.plus_ms(RENEWAL_MS);
+            self.renew_at = cx.now.mono.plus_ms(renewal_ms());
         }
         let has_new_prefixes = mem::take(&mut self.readers.has_new_prefixes)
             && mem::replace(&mut self.prefixes, self.readers.prefixes()) != self.prefixes;
@@ -241,7 +243,8 @@ impl Lease {
             send(cx, to, self.sent, Body::Update(update));
             self.sent += 1;
         }
-        self.awaited.get_or_insert((self.sent, cx.now.mono.plus_ms(TRACKING_TIMEOUT_MS)));
+        self.awaited
+            .get_or_insert((self.sent, cx.now.mono.plus_ms(Bound::TrackingTimeoutMs.get())));
     }
 }
 

@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use crate::api::{Capability, Fault};
+use crate::bounds::Bound;
 use crate::causality::NodeId;
 use crate::redis::pubsub::Subscriber;
 use crate::redis::tracking::{Interest, Invalidation};
@@ -37,8 +38,6 @@ use crate::time::Mono;
 use listener::Listener;
 use reporter::Reporter;
 
-/// How often a lease is renewed, in milliseconds.
-const RENEWAL_MS: u64 = 1_000;
 /// Most tokens or changes in one message.
 const MESSAGE_KEYS_MAX: usize = 1_024;
 
@@ -47,6 +46,11 @@ const MESSAGE_KEYS_MAX: usize = 1_024;
 pub(crate) struct Tracking {
     listener: Listener,
     reporter: Reporter,
+}
+
+/// How often a lease is renewed.
+fn renewal_ms() -> u64 {
+    Bound::TrackingTimeoutMs.get() / 2
 }
 
 impl Tracking {
@@ -66,7 +70,7 @@ impl Tracking {
         if !cx.view.supports(Capability::ClientTracking) {
             return Err(Capability::ClientTracking.refusal("CLIENT TRACKING"));
         }
-        self.listener.add_waiter(origin, cx.now.mono.plus_ms(RENEWAL_MS.min(left_ms.into())));
+        self.listener.add_waiter(origin, cx.now.mono.plus_ms(renewal_ms().min(left_ms.into())));
         Ok(())
     }
 

@@ -6,9 +6,9 @@ use std::mem;
 use rand::RngExt;
 
 use super::sequence::Sequence;
-use super::{MESSAGE_KEYS_MAX, Peer, RENEWAL_MS, send};
+use super::{MESSAGE_KEYS_MAX, Peer, renewal_ms, send};
+use crate::bounds::Bound;
 use crate::hash::Token;
-use crate::limits::TRACKING_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::redis::tracking::{KeyChange, Prefixes};
 use crate::shard::calls::Context;
@@ -16,8 +16,6 @@ use crate::shard::protocol::tracking::{Body, Report, Update};
 use crate::shard::replica::partition::recent::RecentChanges;
 use crate::time::Mono;
 
-/// How long a lease lasts without an update, in milliseconds.
-const LEASE_MS: u64 = 2 * (RENEWAL_MS + TRACKING_TIMEOUT_MS);
 /// The memory of a watched token, in bytes.
 const TOKEN_BYTES: usize = 20;
 
@@ -53,7 +51,7 @@ impl Reporter {
         update: Update,
     ) {
         let (now, watched_max) = (cx.now.mono, cx.memory.tracking_bytes() / TOKEN_BYTES);
-        let until = now.plus_ms(LEASE_MS);
+        let until = now.plus_ms(2 * (renewal_ms() + Bound::TrackingTimeoutMs.get()));
         self.due.get_or_insert(until);
         let new = || Grant { id: cx.random.random(), until, ..Grant::default() };
         let grant = self.grants.entry(from).or_insert_with(new);

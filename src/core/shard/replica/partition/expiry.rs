@@ -3,9 +3,10 @@
 use super::expired::ExpiredKeys;
 use super::schedule::Schedule;
 use crate::api::convergent::runs::idle_resets;
+use crate::bounds::Bound;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::Token;
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
+use crate::limits::EXPIRY_CHECK_MS;
 use crate::shard::replica::table::{Lookup, Record, Table};
 use crate::time::{Mono, Now};
 
@@ -50,8 +51,9 @@ impl ExpirySchedule {
 
     /// Schedules the purge of the metadata that is due after `unix_ms`.
     pub(crate) fn schedule_metadata(&mut self, token: Token, object: &Object, unix_ms: u64) {
-        let times =
-            idle_metadata(object).into_iter().map(|entry| idle_since_ms(entry) + EXPIRED_KEPT_MS);
+        let times = idle_metadata(object)
+            .into_iter()
+            .map(|entry| idle_since_ms(entry) + Bound::ExpiredKeptMs.get());
         if let Some(at_ms) = times.filter(|&at_ms| at_ms > unix_ms).min() {
             self.schedule(token, at_ms);
         }
@@ -98,7 +100,8 @@ impl ExpirySchedule {
 
     /// A lower bound on the time of the next purge, in milliseconds since the Unix epoch.
     pub(crate) fn earliest_ms(&self) -> Option<u64> {
-        let kept_ms = |at_ms| if at_ms > self.last_purge_ms { EXPIRED_KEPT_MS } else { 0 };
+        let kept_ms =
+            |at_ms| if at_ms > self.last_purge_ms { Bound::ExpiredKeptMs.get() } else { 0 };
         self.due.earliest().map(|at_ms| at_ms.saturating_add(kept_ms(at_ms)))
     }
 

@@ -147,10 +147,7 @@ impl Cluster {
                 write.attempt = Attempt::Again;
             }
         } else if let (Renew(_), winner) = (step, stored.live_winner(0)?) {
-            (write.value, write.hlc) = (Some(winner.payload.clone()), winner.hlc);
-            (write.rid, write.origin) =
-                (stored.renewed_fingerprint(winner), stored.origin_for(winner));
-            write.keeps_value = true;
+            write.renew(stored, winner, 0);
         }
         Some(write)
     }

@@ -12,6 +12,8 @@ pub(crate) mod doubt;
 pub(crate) mod dropped;
 mod expired;
 pub(crate) mod expiry;
+#[cfg(test)]
+mod expiry_model;
 mod guard;
 pub(crate) mod invariants;
 #[cfg(test)]
@@ -22,6 +24,7 @@ pub(crate) mod open_rounds;
 pub(crate) mod owned;
 pub(crate) mod recent;
 mod removals;
+mod renew;
 mod retry_markers;
 #[cfg(test)]
 mod retry_model;
@@ -394,6 +397,7 @@ impl Partition {
             return None;
         }
         sometimes!("a replica merged siblings", merged.entries.len() > object.entries.len());
+        sometimes!("a plain write was too old to win against the log", merged.has_outdated_write());
         sometimes!("a corrupt record was repaired from other replicas", is_corrupt);
         sometimes!("a rebuilding replica merged a write", !self.may(Duty::ServeReads));
         let removed = missing(&held, &merged);

@@ -2,16 +2,14 @@
 //! that time.
 //!
 //! A purge removes a version for all replicas. That must not happen to a value whose expiry another
-//! site has extended, nor to the reset of a counter that a replica has not seen. A check notes the
-//! time and the clock. It is complete when enough replicas have reported a clock that covers the
-//! noted clock, and this replica has every event that they reported.
+//! site has extended or whose losers are elsewhere, nor to the reset of a counter that a replica
+//! has not seen. A check notes the time and the clock. It is complete when enough replicas have
+//! reported a clock that covers the noted one, and this replica has every event that they reported.
 
 use super::dot_log::{ReplicaMask, bit};
+use crate::bounds::Bound;
 use crate::causality::PartitionClock;
 use crate::time::{Mono, Now};
-
-/// After this many milliseconds a check starts again, because a reported event may be lost.
-const TIMEOUT_MS: u64 = 60_000;
 
 /// The checks of one partition.
 #[derive(Debug, Default)]
@@ -59,7 +57,7 @@ impl Stability {
 }
 
 impl Checks {
-    /// Ends the running check if it is complete, or can never be.
+    /// Ends the running check if it is complete, or so old that a reported event may be lost.
     pub(crate) fn advance(
         &mut self,
         clock: &PartitionClock,
@@ -69,7 +67,8 @@ impl Checks {
         let is_complete = |check: &StabilityCheck| clock.lacks(&check.theirs) == 0;
         let is_over = |check: &mut Box<StabilityCheck>| {
             is_enough(check.answered)
-                && (is_complete(check) || now.mono.ms_since(check.heard) > TIMEOUT_MS)
+                && (is_complete(check)
+                    || now.mono.ms_since(check.heard) > Bound::StabilityCheckMs.get())
         };
         if let Some(check) = self.running.take_if(is_over).filter(|check| is_complete(check)) {
             (self.stable_ms, self.stable) = (check.began.unix_ms, check.ours);

@@ -4,14 +4,13 @@
 use bytes::Bytes;
 
 use crate::api::{Attempt, Cause, Expiry, Fault};
+use crate::bounds::Bound;
 use crate::causality::{
     Actor, CausalContext, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill,
     fill_from_siblings, put, strip,
 };
 use crate::hash::Key;
-use crate::limits::{
-    LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX,
-};
+use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, ReplicaItem, Stamp};
@@ -295,14 +294,18 @@ impl Seen {
         }
     }
 
-    /// A reader is shown one attempt of a retried write, and replaces all of them.
-    fn include_attempts(&mut self, held: &Object) {
-        if let Self::Only(dot) = *self
-            && let Some(shown) =
-                held.entries.iter().find(|entry| entry.dot == dot && held.ctx.marks(entry))
-        {
-            let attempts = held.entries.iter().filter(|entry| entry.name() == shown.name());
-            *self = Self::These(attempts.map(|entry| entry.dot).collect());
+    /// A reader is shown one copy of a value that was retried or renewed, and replaces all of them.
+    fn include_copies(&mut self, held: &Object) {
+        let Self::Only(dot) = *self else { return };
+        let Some(shown) = held.entries.iter().find(|entry| entry.dot == dot) else { return };
+        let is_retried = held.ctx.marks(shown);
+        let is_copy = |entry: &&Entry| {
+            entry.dot != dot
+                && (entry.is_same_write(shown) || is_retried && entry.name() == shown.name())
+        };
+        let mut copies = held.entries.iter().filter(is_copy).map(|entry| entry.dot).peekable();
+        if is_retried || copies.peek().is_some() {
+            *self = Self::These(copies.chain([dot]).collect());
         }
     }
 
@@ -365,7 +368,7 @@ impl Partition {
         let existed = shown.is_some() || write.deletes_named_siblings();
         let expiry_ms = write.expiry.at_leader(unix_ms, shown);
         write.overwrite(&held, expiry_ms);
-        write.seen.include_attempts(&held);
+        write.seen.include_copies(&held);
         let Write { key, value, seen, hlc, rid, identity, keeps_losers, overwrite, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || seen.vector().is_some();
@@ -542,7 +545,7 @@ fn without_losers(
     let mut dropped = Vec::new();
     for (hlc, dot, length) in staying {
         let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
-        if count <= LOSERS_MAX && (bytes <= LOSER_BYTES_MAX || count == 1) && !is_old {
+        if count <= Bound::Losers.count() && (bytes <= LOSER_BYTES_MAX || count == 1) && !is_old {
             break;
         }
         count -= 1;

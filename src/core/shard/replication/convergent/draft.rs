@@ -34,6 +34,8 @@ pub(crate) struct Leader {
     pub(crate) supports_runs: bool,
     /// Whether the cluster supports collections in chunks.
     pub(crate) supports_chunks: bool,
+    /// The run of a counter that may absorb the older ones, by its first dot.
+    pub(crate) fold_point: Option<Dot>,
     /// The losers that expire with a string.
     pub(crate) overwrite: Overwrite,
 }

@@ -178,7 +178,11 @@ impl Plan {
         }
         let share = if leader.supports_runs {
             let (mut runs, resets) = (Runs::of(own.into_iter()), of_parts(entries, [Part::Reset]));
-            runs.add(leader.next, taken + i128::from(by), &Runs::of(resets));
+            let resets = Runs::of(resets);
+            if let Some(dot) = leader.fold_point {
+                runs.fold_into(dot, &resets);
+            }
+            runs.add(leader.next, taken + i128::from(by), &resets);
             runs.encode()
         } else {
             Share::after(&own, actor, by).encode()

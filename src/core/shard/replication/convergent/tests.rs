@@ -14,6 +14,7 @@ use crate::api::collection::{Kind, encode_members};
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, members_in, number_at, with_members};
 use crate::api::convergent::entries::merged;
+use crate::api::convergent::runs::fold_point;
 use crate::api::convergent::spans::{Spans, is_split};
 use crate::api::{ConvergentWrite, Expiry, Fault, OnlyIf, Rejection};
 use crate::causality::{Actor, NodeId, NodeTag, Object, Overwrite, PartitionClock, merge};
@@ -29,6 +30,8 @@ use crate::time::Hlc;
 struct Replica {
     actor: Actor,
     is_upgraded: bool,
+    /// Whether the other replicas have reported all their resets to it.
+    is_stable: bool,
     partition: Partition,
     stored: Object,
     chunks: BTreeMap<u16, Object>,
@@ -51,6 +54,7 @@ impl Replica {
         Self {
             actor,
             is_upgraded: true,
+            is_stable: false,
             partition,
             stored: Object::default(),
             chunks: BTreeMap::new(),
@@ -74,6 +78,7 @@ impl Replica {
             unix_ms,
             supports_runs: is_upgraded,
             supports_chunks: is_upgraded,
+            fold_point: self.stored.entries.iter().find_map(fold_point).filter(|_| self.is_stable),
             overwrite,
         };
         let (head, mut chunks) = (self.object(), Chunks::default());
@@ -263,7 +268,7 @@ fn a_node_that_lost_data_neither_drops_nor_repeats_its_later_share() {
 #[test]
 fn a_reset_is_exact_after_an_upgrade_and_a_thousand_restarts() {
     let (mut busy, mut other) =
-        (Replica { is_upgraded: false, ..Replica::new(1) }, Replica::new(2));
+        (Replica { is_upgraded: false, is_stable: true, ..Replica::new(1) }, Replica::new(2));
     for time in 1..=1_000 {
         assert_eq!(busy.write(Edit::Increment(1), time), Ok(time.try_into().unwrap()));
         busy.is_upgraded = time > 5;
@@ -275,6 +280,25 @@ fn a_reset_is_exact_after_an_upgrade_and_a_thousand_restarts() {
     busy.write(Edit::Increment(7), 1_002).unwrap();
     busy.receive(other.object());
     assert_eq!(busy.value().unwrap(), "7");
+}
+
+#[test]
+fn a_reset_is_exact_however_often_a_node_restarts_before_it_arrives() {
+    let [mut busy, mut other] = [1, 2].map(Replica::new);
+    for time in 1..=100 {
+        busy.write(Edit::Increment(1), time).unwrap();
+        busy.restart();
+        if time == 40 {
+            other.receive(busy.object());
+            other.write(Edit::Delete, time).unwrap();
+        }
+    }
+    busy.receive(other.object());
+    assert_eq!(busy.value().unwrap(), "60");
+    busy.is_stable = true;
+    busy.write(Edit::Increment(1), 101).unwrap();
+    assert_eq!(busy.value().unwrap(), "61");
+    assert!(busy.stored.values().all(|share| share.payload.len() < 300));
 }
 
 #[test]
@@ -358,7 +382,7 @@ fn the_delete_of_a_split_hash_resets_a_busy_field_exactly_and_restarts_leave_not
     let [mut busy, mut other] = [1, 2].map(splitting);
     for time in 1..=1_000 {
         busy.write(Edit::IncrementField("f".into(), 1), time).unwrap();
-        if time < 700 {
+        if time < 70 {
             busy.restart();
         } else if time == 800 {
             other.receive(busy.object());

@@ -2,16 +2,17 @@
 //! have not arrived if the key's fate may depend on them.
 
 use crate::api::Consistency;
+use crate::bounds::Bound;
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRY_CHECK_MS};
+use crate::limits::EXPIRY_CHECK_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
-use crate::shard::replica::Keys;
 use crate::shard::replica::partition::dot_log::{ReplicaMask, bit};
 use crate::shard::replica::partition::expiry::{Horizon, idle_metadata, idle_since_ms};
 use crate::shard::replica::partition::stability::Stability;
+use crate::shard::replica::{Duty, Keys};
 use crate::shard::replication::holds;
 use crate::shard::view::{Demand, Quorum};
 
@@ -39,11 +40,12 @@ pub(crate) fn of(
         return Horizon { retry_ms: Some(EXPIRY_CHECK_MS), ..Horizon::at(0) };
     }
     let purge_ms = cx.clocks.purge_ms(now);
-    let due_ms = purge_ms.saturating_sub(EXPIRED_KEPT_MS);
+    let due_ms = purge_ms.saturating_sub(Bound::ExpiredKeptMs.get());
     let mut horizon = Horizon::at(due_ms);
     if purge_ms < now.unix_ms {
-        let is_early =
-            |at_ms: u64| due_ms < at_ms && at_ms.saturating_add(EXPIRED_KEPT_MS) <= now.unix_ms;
+        let is_early = |at_ms: u64| {
+            due_ms < at_ms && at_ms.saturating_add(Bound::ExpiredKeptMs.get()) <= now.unix_ms
+        };
         let idle = idle_metadata(object).into_iter().map(idle_since_ms);
         if let Some(at_ms) = object.expiries().chain(idle).filter(|&at_ms| is_early(at_ms)).min() {
             sometimes!("a purge waited for the clocks of other members");
@@ -52,7 +54,7 @@ pub(crate) fn of(
     }
     let may_be_extended =
         view.is_convergent(key.bucket) || view.has_renewals() && !key.bucket.is_internal();
-    if !may_be_extended && !object.has_parts() {
+    if !may_be_extended && !object.has_parts() && !may_lack_losers(cx, partition, object) {
         return horizon;
     }
     let holders = view.holders(partition);
@@ -69,7 +71,8 @@ pub(crate) fn of(
 
     if !planted(ExtraBug::PurgeIgnoresSites) {
         // The margin is for a leader with a slower clock.
-        horizon.until_ms = due_ms.min(of_majorities.stable_ms.saturating_sub(EXPIRED_KEPT_MS / 2));
+        horizon.until_ms =
+            due_ms.min(of_majorities.stable_ms.saturating_sub(Bound::ExpiredKeptMs.get() / 2));
     }
     let idle = idle_metadata(object).into_iter().filter(|entry| idle_since_ms(entry) <= due_ms);
     let (stable, unstable): (_, Vec<Dot>) =
@@ -85,6 +88,18 @@ pub(crate) fn of(
         cx.repairs.wake(now.mono);
     }
     horizon
+}
+
+/// Whether a majority may hold a value that must expire with one of this object, and that has not
+/// arrived here. A full replica cannot wait for that value, because only purges make room for it.
+fn may_lack_losers(cx: &Context<'_>, partition: PartitionId, object: &Object) -> bool {
+    if planted(ExtraBug::PurgeForgetsLoser) {
+        return false;
+    }
+    // Each of two replicas is in every majority.
+    object.has_overwrite()
+        && cx.view.holders(partition).len() > 2
+        && cx.obstacle(Duty::StoreValues).is_none()
 }
 
 /// The events that every holder has, and up to which this replica has all of theirs.

@@ -15,9 +15,10 @@
 
 pub(super) mod horizon;
 
+use crate::bounds::Bound;
 use crate::causality::Object;
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{EXPIRED_KEPT_MS, EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
+use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
@@ -136,7 +137,7 @@ fn reschedule(
 ) {
     let (expiring, unix_ms) = (&mut cx.partitions.expiring, cx.now.unix_ms);
     for expiry_ms in object.expiries() {
-        let purge_ms = expiry_ms.saturating_add(EXPIRED_KEPT_MS);
+        let purge_ms = expiry_ms.saturating_add(Bound::ExpiredKeptMs.get());
         if expiry_ms > unix_ms {
             expiring.schedule_expiry(key.token, expiry_ms);
         } else if purge_ms > unix_ms {

@@ -14,6 +14,7 @@ use crate::api::collection::Kind;
 use crate::api::convergent::Edit;
 use crate::api::convergent::chunks::{chunk_key, chunk_of, chunk_token, members_in};
 use crate::api::convergent::entries::{merged, shown_kind};
+use crate::api::convergent::runs::fold_point;
 use crate::api::convergent::spans::is_split;
 use crate::api::{
     Attempt, Capability, ConvergentWrite, Fault, Rejection, Reply, Request, RequestId, Subcode,
@@ -31,6 +32,7 @@ use crate::shard::replication::convergent::chunks::loader::Miss;
 use crate::shard::replication::convergent::chunks::writing::{self, Chunks, Gathered};
 use crate::shard::replication::convergent::draft::{Draft, Leader, mint_parts};
 use crate::shard::replication::dedup::{late_writes, old_ids};
+use crate::shard::replication::expiry::horizon;
 use crate::shard::replication::key_events::of_convergent;
 use crate::shard::view::{Demand, Routing};
 
@@ -138,6 +140,35 @@ pub(crate) fn final_fault(request: &Request, fault: Fault) -> Fault {
     fault
 }
 
+/// Where this node's share of an incremented counter may be shortened: at a run that every replica
+/// had when it last reported its events, so that no unknown reset ends before that run.
+fn stable_fold_point(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    edit: &Edit,
+    head: &Object,
+    chunks: &Chunks,
+) -> Option<Dot> {
+    let me = cx.view.me()?.tag();
+    let dot = edit.steps().iter().find_map(|step| {
+        let name: &[u8] = if let Edit::IncrementField(name, _) = step {
+            name
+        } else if let Edit::Increment(_) = step {
+            &[]
+        } else {
+            return None;
+        };
+        let entries = chunks.named.values().chain([head]).flat_map(|object| &object.entries);
+        entries.filter(|it| it.dot.actor.tag() == me && it.path == name).find_map(fold_point)
+    })?;
+    if horizon::stable_events(cx, partition).contains(dot) {
+        return Some(dot);
+    }
+    sometimes!("a counter kept its oldest runs for a replica's resets");
+    horizon::request_stability(cx, partition);
+    None
+}
+
 /// Applies the write, unless an earlier attempt has, and replies once its quorum has it.
 fn commit(
     cx: &mut Context<'_>,
@@ -156,6 +187,7 @@ fn commit(
     let found = previous(request, &write.edit, &object, &chunks, unix_ms)?;
     let previous = found.as_ref().map(|entry| entry.payload.clone());
     let (key, wants_events) = (write.key.clone(), cx.partitions.stream.wants_key_events);
+    let fold_point = stable_fold_point(cx, place.partition, &write.edit, &object, &chunks);
     let owned = cx.partitions.owned_mut(place.partition).expect("a leader owns the partition");
     let (result, mut minted, key_events) = if let Some(stamp) = done {
         sometimes!("the retry of a convergent write was answered from memory");
@@ -164,14 +196,9 @@ fn commit(
         (result, owned.repeat_parts(key, object, stamp), Vec::new())
     } else {
         let overwrite = if keeps_losers { Overwrite::None } else { cx.view.overwrite(&key) };
-        let leader = Leader {
-            next: owned.peek_dot(),
-            hlc,
-            unix_ms,
-            supports_runs,
-            supports_chunks,
-            overwrite,
-        };
+        let next = owned.peek_dot();
+        let leader =
+            Leader { next, hlc, unix_ms, supports_runs, supports_chunks, fold_point, overwrite };
         let draft = match Draft::new(write, &object, &chunks, leader) {
             Ok(draft) if draft.result() == 0 && matches!(write.edit, Edit::Expire(..)) => {
                 let existed = draft.object.has_value();

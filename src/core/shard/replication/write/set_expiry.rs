@@ -20,12 +20,12 @@
 
 use super::{Goal, Versions};
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Expiry, OnlyIf, Reply};
-use crate::causality::{Entry, has_expired, lasts_until_ms};
+use crate::api::{Capability, OnlyIf, Reply};
+use crate::causality::{Entry, lasts_until_ms};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::Late;
-use crate::shard::replica::{Seen, Write};
+use crate::shard::replica::Write;
 use crate::shard::view::{Quorum, ShardView};
 
 /// Changes the expiry of the key's live winner, if the condition allows it.
@@ -51,18 +51,9 @@ pub(super) fn set_expiry(
             return cx.answer_by(goal.origin, stored_at, reply, deadline, Late::TimedOut);
         };
         sometimes!("the expiry of a value was changed");
-        write.value = Some(renewed.payload.clone());
-        (write.hlc, write.rid) = (renewed.hlc, stored.renewed_fingerprint(renewed));
-        write.expiry = if expiry_ms == 0 { Expiry::Never } else { Expiry::At(expiry_ms) };
-        if names_origin(cx.view, &goal, renewed.expiry_ms, expiry_ms) {
-            write.origin = stored.origin_for(renewed);
-        }
-        let is_deletion = has_expired(expiry_ms, unix_ms);
-        if write.keeps_losers && !is_deletion {
-            // Replace all copies of this value, but no concurrent sibling.
-            let copies =
-                stored.entries.iter().filter(|entry| entry.fingerprint() == renewed.fingerprint());
-            write.seen = Seen::These(copies.map(|entry| entry.dot).collect());
+        write.renew(&stored, renewed, unix_ms);
+        if !names_origin(cx.view, &goal, renewed.expiry_ms, expiry_ms) {
+            write.origin = None;
         }
     }
     super::apply(cx, goal, write, stored, stored_at);
