@@ -23,6 +23,7 @@ use crate::scenario::bounds::Bounds;
 use crate::scenario::faults::Fault;
 use crate::scenario::hardware::{DiskFaults, NetworkFaults};
 use crate::scenario::options::Options;
+use crate::scenario::outage::Outage;
 use crate::scenario::{Action, Context, Operation, Place, Request, Scenario, Step};
 
 /// Run time after the last step, in microseconds.
@@ -340,8 +341,11 @@ impl Search<'_> {
         self.real_bounds();
     }
 
-    /// Gives the bounds their real values: all at once, then one by one.
+    /// Drops the outage, and gives the bounds their real values: all at once, then one by one.
     fn real_bounds(&mut self) {
+        let mut candidate = self.best.clone();
+        candidate.options.log.extras.outage = Outage::default();
+        self.attempt_other(candidate);
         let mut candidate = self.best.clone();
         candidate.options.log.extras.bounds = Bounds::default();
         self.attempt_other(candidate);

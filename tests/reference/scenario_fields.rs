@@ -71,7 +71,8 @@ fn settings(page: &mut Page) {
             let row = &table[offset + start.len()..];
             let (name, slot) = (identifier(row), between(row, "Slot::", ")"));
             // A cost of zero is an amount, while an interval of zero means never.
-            let kind = if name.ends_with("_cost") { "Cost" } else { identifier(slot) };
+            let is_amount = name.ends_with("_cost") || name.ends_with("_at");
+            let kind = if is_amount { "Cost" } else { identifier(slot) };
             let fields = slot.split("&mut o.").skip(1).map(|it| it.trim_end_matches(", "));
             let default: Vec<_> = fields.map(|path| value(kind, &defaults[path])).collect();
             let older = renamed.chunks(2).find(|pair| pair[1] == name);

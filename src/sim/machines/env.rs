@@ -2,6 +2,7 @@
 //! the network and the trace.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use peerage_core::api::Mode;
 use rand::RngExt as _;
@@ -24,6 +25,8 @@ pub(crate) struct Env {
     pub(crate) now_us: u64,
     /// When bootstrap completed; step times count from here.
     pub(crate) bootstrapped_us: u64,
+    /// The period in which the workload stands still, once it has begun.
+    pub(crate) outage_us: Range<u64>,
     /// Each event, with the trace event that caused it.
     queue: EventQueue<(SimEvent, Option<EventId>)>,
     pub(crate) rng: SimRng,
@@ -47,6 +50,7 @@ impl Env {
             options: options.clone(),
             now_us: 1_000_000,
             bootstrapped_us: 0,
+            outage_us: 0..0,
             queue: EventQueue::default(),
             rng: SimRng::new(options.seed),
             network,
@@ -59,7 +63,15 @@ impl Env {
     }
 
     pub(crate) fn schedule(&mut self, delay_us: u64, event: SimEvent) {
-        self.queue.plan(self.now_us + delay_us, (event, self.trace.cause()));
+        let waits = self.now_us < self.outage_us.end && event.is_of_workload();
+        let from_us = if waits { self.outage_us.end } else { self.now_us };
+        self.queue.plan(from_us + delay_us, (event, self.trace.cause()));
+    }
+
+    /// Makes the workload stand still from now on.
+    pub(crate) fn begin_outage(&mut self, span_us: u64) {
+        self.outage_us = self.now_us..self.now_us + span_us;
+        self.queue.defer(span_us, |(event, _)| event.is_of_workload());
     }
 
     /// Advances the time to the next event and returns it, if it is due by `until_us`.
@@ -70,9 +82,10 @@ impl Env {
         Some(event)
     }
 
-    /// Microseconds since cluster bootstrap.
+    /// Microseconds since cluster bootstrap, without the outage.
     pub(crate) fn elapsed_us(&self) -> u64 {
-        self.now_us - self.bootstrapped_us
+        let outage_us = self.now_us.min(self.outage_us.end) - self.outage_us.start;
+        self.now_us - self.bootstrapped_us - outage_us
     }
 
     /// Whether the workload is running.

@@ -35,6 +35,18 @@ impl<T> EventQueue<T> {
         self.order.push(Reverse(u128::from(at_us) << 64 | u128::from(order)));
     }
 
+    /// Moves some events to a later time.
+    pub(crate) fn defer(&mut self, by_us: u64, is_moved: impl Fn(&T) -> bool) {
+        let mut order = std::mem::take(&mut self.order).into_vec();
+        for Reverse(key) in &mut order {
+            let slot = usize::try_from(*key & u128::from(u32::MAX)).expect("32 bits are left");
+            if self.slots[slot].as_ref().is_some_and(&is_moved) {
+                *key += u128::from(by_us) << 64;
+            }
+        }
+        self.order = order.into();
+    }
+
     /// Pops the next event and its time, if it is due by `until_us`.
     pub(crate) fn take_due(&mut self, until_us: u64) -> Option<(u64, T)> {
         let Reverse(next) = *self.order.peek()?;

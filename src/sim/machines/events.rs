@@ -47,6 +47,16 @@ pub(crate) enum SimEvent {
     Ask(Box<Operation>),
 }
 
+impl SimEvent {
+    /// Whether the event begins a request, or begins or ends a fault.
+    pub(super) fn is_of_workload(&self) -> bool {
+        matches!(
+            self,
+            Self::Client { .. } | Self::Tick | Self::Ask(_) | Self::Fault(_) | Self::Planned(_)
+        )
+    }
+}
+
 /// A handshake message.
 #[derive(Clone, Debug)]
 pub(crate) enum Handshake {

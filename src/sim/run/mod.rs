@@ -210,7 +210,7 @@ pub(crate) fn disturb_bootstrap(world: &mut World) {
 /// The safety phase: runs the workload and the faults for the scenario's duration.
 fn work(world: &mut World) {
     schedule_work(world);
-    world.run_until(world.env.now_us + world.env.options.duration_us);
+    world.run_workload();
     world.env.recorded.order_by_key(|step| step.at_us);
 }
 

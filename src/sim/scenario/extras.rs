@@ -9,6 +9,7 @@ use peerage_core::planted::{self, AnyBug, ExtraBug};
 use super::bounds::Bounds;
 use super::hardware::Costs;
 use super::options::Options;
+use super::outage::Outage;
 use super::pin::Pin;
 use super::sites::{IndexSet, Sites};
 
@@ -19,6 +20,7 @@ pub struct Extras {
     planted: Option<ExtraBug>,
     /// The timeouts and table sizes of the core.
     pub(crate) bounds: Bounds,
+    pub(crate) outage: Outage,
     /// The rate of successful operations that the random clients try to reach; 0 means none.
     pub(crate) catch_up_per_s: u64,
     /// Whether clients leave out most of the requests that test little (`clients/pace.rs`).

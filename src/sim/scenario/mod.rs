@@ -16,6 +16,7 @@ pub(crate) mod keyspace;
 mod levels;
 pub(crate) mod options;
 pub(crate) mod ordered;
+pub(crate) mod outage;
 pub(crate) mod pin;
 mod random;
 pub(crate) mod redis;

@@ -215,6 +215,7 @@ impl Options {
         extras.reload_every_us = 0;
         extras.full_join = false;
         (extras.aim_every_us, extras.broken_minority) = (0, false);
+        extras.outage.has_fault = false;
         extras.ring_failure = false;
         extras.absent_witness = false;
         (extras.site_cut_every_us, extras.site_change_every_us) = (0, 0);

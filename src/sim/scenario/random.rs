@@ -126,6 +126,7 @@ pub impl Scenario {
         options.draw_aims();
         options.draw_data_loss();
         super::absent_witness::draw_options(&mut options);
+        options.draw_outage();
         Self::of(format!("random seed {seed}"), options)
     }
 }

@@ -258,6 +258,15 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("random", "sessions", ANY, |o| Slot::Flag(&mut o.sessions)),
     // Whether one more client turns search on and searches throughout the run.
     setting("random", "search", ANY, |o| Slot::Flag(&mut o.search)),
+    // How long an outage interrupts the workload. Clients rest, and the faults in force go on. The
+    // times of steps and `duration` do not count it.
+    setting("random", "outage", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.running_us)),
+    // How much longer the outage lasts with all nodes paused, which takes no real time.
+    setting("random", "outage_pause", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.paused_us)),
+    // When the outage begins.
+    setting("random", "outage_at", ANY_TIME, |o| Slot::Time(&mut o.log.extras.outage.at_us)),
+    // Whether some nodes lose power or are cut off just before the outage, until just after it.
+    setting("random", "outage_fault", ANY, |o| Slot::Flag(&mut o.log.extras.outage.has_fault)),
     // Node crashes during bootstrap.
     setting("random", "bootstrap_crashes", (0, 1_000), |o| Slot::Size(&mut o.birth_crashes)),
     // Whether some nodes stay down at the end until a healed majority has answered.

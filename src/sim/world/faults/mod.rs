@@ -8,6 +8,7 @@ pub(crate) mod growth;
 mod minority;
 mod network;
 pub(crate) mod operator;
+mod outage;
 mod planned;
 mod planner;
 mod process;

@@ -129,6 +129,7 @@ impl<'a> Planner<'a> {
         }
         steps.extend(crate::scenario::ring_failure::draw_steps(options));
         steps.extend(crate::scenario::absent_witness::draw_steps(options));
+        steps.extend(options.outage_steps());
         self.draw_full_join(&mut steps);
         self.draw_broken_minorities(&mut steps);
         // Drop recoveries scheduled after the end; the end of the run heals everything.
