@@ -94,6 +94,7 @@ use super::{ParseError, bounds, check, commands, settings, sites, spans};
 use crate::scenario::faults::{Area, CATALOGUE, Fault, Kind, Part, Shape};
 use crate::scenario::options::Options;
 use crate::scenario::ordered::{Conditional, Verb};
+use crate::scenario::outage::Outage;
 use crate::scenario::redis::workload::Workload;
 use crate::scenario::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
 use crate::scenario::sites::{Sites, level_for};
@@ -329,6 +330,10 @@ impl Reader {
             .extend(given.into_iter().flatten().map(|it| it.0.get_ref().to_string()));
         if let Some(random) = top.table.get("random").filter(|_| options.has_random_clients()) {
             reader.obstacles.push((random.span().start, "random clients"));
+        }
+        let has_outage = options.log.extras.outage != Outage::default();
+        if let Some(random) = top.table.get("random").filter(|_| has_outage) {
+            reader.obstacles.push((random.span().start, "an outage"));
         }
         reader
     }

@@ -35,6 +35,7 @@ use workload::{Action, Subject, Workload};
 
 pub(super) const BUCKET: &str = "merging";
 const OLD_SHARES: Reason = Reason::loss("below feature level 4 the reset of a counter is inexact");
+const FORGOTTEN_TOTAL: Reason = Reason::loss("a field had forgotten its total at a delete");
 /// Attempts of a write that has a request id.
 const ATTEMPTS: u8 = 4;
 
@@ -216,6 +217,8 @@ pub(crate) fn check_final_state(world: &mut World) {
             world.truth.history.supports_since(Capability::CounterRuns, at_us)
         });
         world.env.books.excuse(OLD_SHARES, &Key::plain(subject.key()), cause);
+        let cause = history.excuse_forgotten_totals();
+        world.env.books.excuse(FORGOTTEN_TOTAL, &Key::plain(subject.key()), cause);
     }
     let Mergers { histories, .. } = world.clients.family();
     for (subject, history) in histories.iter().filter(|_| is_read) {

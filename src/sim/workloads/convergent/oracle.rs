@@ -11,6 +11,8 @@
 
 use std::collections::BTreeSet;
 
+use peerage_core::bounds::Bound;
+
 use super::workload::{Action, Shown, Subject};
 use crate::clients::resp::replies::Reply;
 use crate::trace::excuses::Cause;
@@ -57,6 +59,8 @@ pub(super) struct History {
     nonsense: Option<String>,
     /// So many calls, the first ones, began below feature level 4.
     old_calls: usize,
+    /// The indexes of the deletes whose totals a counter may have forgotten.
+    outrun: Vec<usize>,
 }
 
 impl Scope {
@@ -98,7 +102,7 @@ impl Call {
 
 impl History {
     pub(super) fn new(subject: Subject) -> Self {
-        Self { subject, calls: Vec::new(), nonsense: None, old_calls: 0 }
+        Self { subject, calls: Vec::new(), nonsense: None, old_calls: 0, outrun: Vec::new() }
     }
 
     /// Adds a call, and returns its index.
@@ -160,6 +164,29 @@ impl History {
         self.old_calls = old_calls;
         (fails && self.check(&[]).is_ok())
             .then(|| Cause::new("an old feature level", 0..=self.calls[old_calls - 1].began_us))
+    }
+
+    /// The delete of a large hash may leave a field's increments in force if more of them are
+    /// concurrent with it than the field keeps totals. Allows that if it explains a violation.
+    pub(super) fn excuse_forgotten_totals(&mut self) -> Option<Cause> {
+        if !self.subject.is_field_counter() || self.check(&[]).is_ok() {
+            return None;
+        }
+        let is_outrun = |&index: &usize| {
+            let delete = &self.calls[index];
+            let adds = self.calls.iter().filter(|it| matches!(it.action, Action::Add(_)));
+            let concurrent = adds.filter(|add| {
+                add.fate != Fate::Refused && !add.must_see(delete) && !delete.must_see(add)
+            });
+            self.subject.command(&delete.action, index).starts_with("DEL")
+                && concurrent.count() > Bound::CounterTotals.count()
+        };
+        self.outrun = (0..self.calls.len()).filter(is_outrun).collect();
+        if self.check(&[]).is_err() {
+            self.outrun.clear();
+        }
+        let period_us = self.calls[*self.outrun.first()?].began_us..=self.calls.last()?.began_us;
+        Some(Cause::new("a small `counter_totals`", period_us))
     }
 
     /// Checks every read. If a fault has destroyed the last copy of an event of the key, earlier
@@ -241,7 +268,9 @@ impl History {
         let replaces = |call: &&Call| call.removes(name) || is_field && call.adds(name);
         self.calls.iter().filter(replaces).filter(|it| read.must_see(it)).any(|removal| {
             if is_counter {
-                return removal.must_see(add) && index >= self.old_calls;
+                let is_outrun =
+                    self.outrun.iter().any(|&it| self.calls[it].began_us == removal.began_us);
+                return removal.must_see(add) && index >= self.old_calls && !is_outrun;
             }
             let has_shown = |it: &Call| removal.must_see(it) && self.sources(it, name) == [index];
             removal.must_see(add) || self.reads().any(has_shown)

@@ -128,6 +128,10 @@ impl Subject {
         matches!(self.kind, Kind::Counter | Kind::FieldCounter)
     }
 
+    pub(super) fn is_field_counter(self) -> bool {
+        self.kind == Kind::FieldCounter
+    }
+
     pub(super) fn key(self) -> String {
         format!("log:{:?}{}", self.kind, self.number)
     }
@@ -142,7 +146,7 @@ impl Subject {
         vec![String::from("MULTI"), command, expire, String::from("EXEC")]
     }
 
-    fn command(self, action: &Action, call: usize) -> String {
+    pub(super) fn command(self, action: &Action, call: usize) -> String {
         let key = self.key();
         let each = |names: &[u64], suffix: &str| {
             names.iter().map(|name| format!("{name}{suffix}")).collect::<Vec<_>>().join(" ")
