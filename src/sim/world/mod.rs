@@ -292,10 +292,11 @@ impl World {
         let Some(process) = &mut self.hosts[place].process else { return };
         self.env.tally.events += 1;
         let mut effects = std::mem::take(&mut self.effects);
-        for point in marks::during(|| act(process, now, &mut effects)) {
+        let points = marks::during(|| act(process, now, &mut effects));
+        self.hosts[place].disk.restored = process.restored();
+        for point in points {
             self.on_point(place, point);
         }
-        self.hosts[place].disk.restored = process.restored();
         rollbacks::observe(&mut self.truth, &self.hosts, place, self.env.now_us);
         for effect in effects.drain(..) {
             // Drop the effects of a process that has stopped. Also hide a clone's state from the
