@@ -289,6 +289,8 @@ bugs! {
     CollectorSkipsLeaves = "collector-skips-leaves",
     /// A key that a script did not declare is taken to be absent. M1.
     ScriptKeyNotRead = "script-key-not-read",
+    /// A change to a collection that has pages removes its TTL. CT1.
+    PagedWriteDropsTtl = "paged-write-drops-ttl",
     /// The pipelined commands of a run whose outcome is unknown are sent again. N1.
     UnknownRunRepeated = "unknown-run-repeated",
     /// Reads that share a message are answered whatever the other replica says. K1.

@@ -105,6 +105,7 @@ impl Search<'_> {
     fn everything(&mut self) {
         self.only_the_key();
         self.shorter();
+        self.fewer_workloads();
         self.fewer_kinds();
         self.fewer_clients_and_keys();
         self.only_the_last();
@@ -155,6 +156,20 @@ impl Search<'_> {
             self.plainer();
             if self.size() >= before || self.is_over {
                 break;
+            }
+        }
+    }
+
+    /// Drops the Redis workloads one by one, or else all but one of their clients. Their requests
+    /// are drawn during the run, and are no steps.
+    fn fewer_workloads(&mut self) {
+        for index in 0..self.best.options.workloads().len() {
+            for most in [0, 1] {
+                let mut candidate = self.best.clone();
+                let mut workloads = candidate.options.workloads();
+                let clients = &mut workloads[index].2;
+                **clients = most.min(**clients);
+                self.attempt_other(candidate);
             }
         }
     }

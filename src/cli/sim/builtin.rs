@@ -52,6 +52,7 @@ const FAULT_TESTS: &[(&str, &str)] = scenarios!["simulations/faults":
     "corruption_of_any_record",
     "crashes_before_the_sync",
     "counter_with_expiry",
+    "every_command",
     "eviction",
     "expire_through_a_stale_leader",
     "expiry_under_clock_skew",

@@ -17,6 +17,7 @@
 //! | `trace` | the calls of a script, for MONITOR |
 //! | `rdb/`, `whole` | whole values in the format of Redis, and as JSON |
 //! | `merge` | the merge rules, by which siblings are shown as one value |
+//! | `serial/` | random commands and their serial run, for simulations |
 //! | `value`, `pubsub`, `notifications` | results; subscriptions and messages; keyspace events |
 
 mod arguments;
@@ -34,6 +35,7 @@ pub mod rdb;
 pub(crate) mod receivers;
 pub(crate) mod script;
 pub(crate) mod sentinel;
+pub mod serial;
 pub(crate) mod trace;
 pub mod tracking;
 pub(crate) mod transaction;

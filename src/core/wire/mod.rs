@@ -65,7 +65,7 @@ pub use facts::Facts;
 pub use json::{ControlAnswer, ControlCall, ControlRequest};
 pub use pipeline::{Admitted, Pipeline, RequestSlot};
 pub use resp::{ClientAction, ClientInfo, ClientQuery, ClientsCall, ClientsFound, Part, Served};
-pub use resp::{ClientAddress, ModeEvent, Stale};
+pub use resp::{ClientAddress, ModeEvent, Stale, encode_resp2};
 pub use search::IndexStatus;
 pub use shown::plain_context;
 use sniff::Sniffed;

@@ -33,7 +33,7 @@ use crate::trace::Trace;
 use crate::trace::tally::Tally;
 use crate::workloads::buckets::create_buckets;
 use crate::workloads::{
-    self, cache, chains, consumers, convergent, conversions, disaster, races, spanning,
+    self, cache, chains, commands, consumers, convergent, conversions, disaster, races, spanning,
     transactions,
 };
 use crate::world::faults::Planner;
@@ -134,6 +134,7 @@ pub(crate) fn run_phases(world: &mut World) {
         cache::create_bucket(world);
         chains::create_bucket(world);
         spanning::create_bucket(world);
+        commands::create_buckets(world);
         conversions::open(world);
         work(world);
         world.clients.stop();
@@ -311,6 +312,7 @@ fn check_final_state(world: &mut World) {
     world.env.books.check("D1 T1 V1");
     races::check_final_state(world);
     spanning::check_final_state(world);
+    commands::check_final_state(world);
     transactions::check_final_state(world);
     convergent::check_final_state(world);
     cache::check_final_state(world);

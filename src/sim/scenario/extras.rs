@@ -29,6 +29,8 @@ pub struct Extras {
     pub racers: u8,
     /// Redis clients that run transactions across partitions beside plain reads and writes.
     pub spanning: u8,
+    /// Redis clients that draw from the whole command table.
+    pub(crate) commands: u8,
     /// Whether an operator makes the racers' databases single partitions.
     pub(crate) single_partition: bool,
     /// Redis clients that write the counters, sets and hashes of a convergent bucket.
@@ -141,6 +143,7 @@ pub impl Options {
             || self.log.extras.ring_probers > 0
             || self.log.extras.flooders > 0
             || self.log.extras.spanning > 0
+            || self.log.extras.commands > 0
             || others != [0; 7]
     }
 

@@ -6,6 +6,8 @@ use peerage_core::hash::{BucketId, Key};
 /// The buckets of ordered keys in masterless mode. A key's name begins with that of its bucket.
 pub(crate) const ORDINARY: &str = "log";
 pub(crate) const LINEARIZABLE: &str = "lin";
+/// The bucket in which drawn commands meet evictions and conversions.
+pub(crate) const MIXED: &str = "mixed";
 
 /// The votes on keys with this prefix are recorded, like those on the causal oracle's keys.
 pub(crate) const VOTED_PREFIX: &str = "log:vote";

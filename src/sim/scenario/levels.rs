@@ -82,7 +82,7 @@ impl Options {
     }
 
     /// The workloads that need more than level 1: the level, the setting and its value.
-    fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 12] {
+    pub(crate) fn workloads(&mut self) -> [(u8, &'static str, &mut u8); 13] {
         let extras = &mut self.log.extras;
         [
             (level_of(Capability::Consensus), "transactions", &mut self.log.transactions),
@@ -98,6 +98,7 @@ impl Options {
             (level_of(Capability::BucketConversion), "converters", &mut extras.converters),
             (level_of(Capability::AllowMult), "chain_writers", &mut extras.chain_writers),
             (level_of(Capability::ClientTracking), "trackers", &mut extras.trackers),
+            (level_of(Capability::SpanningTransactions), "commands", &mut extras.commands),
         ]
     }
 }

@@ -26,6 +26,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("C", "the agreement of replicas"),
     ("C4", "the removal of old clock entries"),
     ("CF", "the change feed"),
+    ("CT", "the replies of all commands"),
     ("D", "which writes survive"),
     ("E", "expiry"),
     ("F", "search"),

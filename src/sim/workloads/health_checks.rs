@@ -16,13 +16,12 @@ use std::ops::Range;
 use peerage_core::api::{Capability, Subcode};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::{ExtensionExt, LayoutExt};
-use peerage_core::hash::BucketId;
 use peerage_core::limits::DISK_STALLED_MS;
 use peerage_core::time::{Mono, Now};
 use peerage_core::wire::{Condition, Conditions, GaugesExt, Readiness};
 use rand::RngExt as _;
 
-use super::conversions::BUCKET;
+use super::conversions::{BUCKET, is_converting};
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
@@ -188,7 +187,7 @@ impl Probe {
         let is_calm = io.truth.health.is_calm_since(since_us)
             && io.truth.clocks.error_us(since_us..=io.env.now_us) <= CLOCK_ERROR_US_MAX
             && io.hosts.lost_members(layout).next().is_none()
-            && !layout.is_converting(BucketId::named(BUCKET))
+            && !is_converting(layout)
             && layout.extension.partitioning().closed.is_empty();
         if is_calm {
             io.env.books.judge("HC2 a healthy cluster served requests");

@@ -7,6 +7,7 @@ mod availability;
 pub(crate) mod buckets;
 pub(crate) mod cache;
 pub(crate) mod chains;
+pub(crate) mod commands;
 pub(crate) mod consumers;
 pub(crate) mod convergent;
 pub(crate) mod conversions;
@@ -32,6 +33,7 @@ use crate::machines::Env;
 use availability::Probers;
 use cache::Cachers;
 use chains::ChainWriters;
+use commands::CommandClients;
 use consumers::Consumers;
 use convergent::Mergers;
 use conversions::Converters;
@@ -73,7 +75,8 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
     let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
     let has_cuts = extras.spanning > 0 && !env.has_primary();
     let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
-    let health_checks = after(&cuts, extras.health_checks.into());
+    let commands = after(&cuts, extras.commands.into());
+    let health_checks = after(&commands, extras.health_checks.into());
     let consumers = after(&health_checks, extras.consumers.into());
     let transactions = after(&consumers, options.log.transactions.into());
     let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -95,6 +98,7 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
         Box::new(SpanningClients::new(spanning, &env.rng)),
         Box::new(WeakWriters::new(weak)),
         Box::new(Cuts::new(cuts)),
+        Box::new(CommandClients::new(commands, &env.rng)),
         Box::new(HealthChecks::new(health_checks)),
         Box::new(Consumers::new(consumers, &env.rng)),
     ];

@@ -35,6 +35,7 @@ pub(super) use decoder::direct::Sets;
 pub use decoder::split::Part;
 pub(super) use decoder::split::Split;
 pub use modes::pushes::{ModeEvent, Stale};
+pub use writer::encode_resp2;
 
 /// Which version of the protocol a connection has agreed on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,13 +4,20 @@ use bytes::{BufMut, BytesMut};
 
 use super::Version;
 use crate::api::scored::Scored;
-use crate::redis::{Type, Value};
+use crate::redis::{Evaluated, Type, Value};
 use crate::wire::write::{put_decimal, put_length};
 
 /// Writes in the version that a connection has agreed on.
 pub(super) struct Writer<'a> {
     pub(super) out: &'a mut BytesMut,
     pub(super) version: Version,
+}
+
+/// A result as a client of RESP2 receives it.
+pub fn encode_resp2(result: &Evaluated) -> BytesMut {
+    let mut out = BytesMut::new();
+    Writer { out: &mut out, version: Version::Two }.value(&result.value);
+    out
 }
 
 impl Writer<'_> {

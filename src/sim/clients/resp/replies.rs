@@ -1,4 +1,6 @@
-//! Reads nested RESP replies. No value of these clients contains a line end.
+//! Reads nested RESP replies.
+
+use std::borrow::Cow;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -11,19 +13,26 @@ pub(crate) enum Reply {
 }
 
 /// All replies in `bytes`. A node writes only whole replies.
-pub(crate) fn parse(bytes: &[u8]) -> Vec<Reply> {
-    let text = String::from_utf8_lossy(bytes);
-    let mut lines = text.split_terminator("\r\n");
-    std::iter::from_fn(|| next(&mut lines)).collect()
+pub(crate) fn parse(mut bytes: &[u8]) -> Vec<Reply> {
+    std::iter::from_fn(|| next(&mut bytes)).collect()
 }
 
-fn next<'a>(lines: &mut impl Iterator<Item = &'a str>) -> Option<Reply> {
-    Some(match lines.next()?.split_at_checked(1)? {
+/// Takes so many bytes and the line end after them.
+fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<Cow<'a, str>> {
+    let (text, tail) = rest.split_at_checked(length)?;
+    *rest = tail.get(2..)?;
+    Some(String::from_utf8_lossy(text))
+}
+
+fn next(rest: &mut &[u8]) -> Option<Reply> {
+    let length = rest.windows(2).position(|pair| pair == b"\r\n")?;
+    let line = take(rest, length)?;
+    Some(match line.split_at_checked(1)? {
         ("$" | "*", "-1") | ("_", _) => Reply::Null,
-        ("$", _) => Reply::Text(lines.next()?.to_owned()),
+        ("$", length) => Reply::Text(take(rest, length.parse().ok()?)?.into_owned()),
         (kind @ ("*" | ">" | "%"), count) => {
             let count = count.parse::<u32>().ok()? * if kind == "%" { 2 } else { 1 };
-            Reply::Array((0..count).map(|_| next(lines)).collect::<Option<_>>()?)
+            Reply::Array((0..count).map(|_| next(rest)).collect::<Option<_>>()?)
         }
         ("-", line) => Reply::Error(line.to_owned()),
         (_, text) => Reply::Text(text.to_owned()),

@@ -196,6 +196,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     // Further clients that run transactions across partitions beside plain requests on the same
     // keys, joined by others that write at `one` and take backups. All wait for feature level 5.
     setting("random", "spanning", (0, 8), |o| Slot::Byte(&mut o.log.extras.spanning)),
+    // Further clients that draw from all Redis commands (CT1). With `cachers` or `converters`, some
+    // of their keys are also evicted or converted.
+    setting("random", "commands", (0, 4), |o| Slot::Byte(&mut o.log.extras.commands)),
     // Further clients that write the counters, sets and hashes of a convergent bucket at mixed
     // levels, mostly `local` with sites.
     setting("random", "mergers", (0, 8), |o| Slot::Byte(&mut o.log.extras.mergers)),

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use peerage_core::api::PlacedBucket;
-use peerage_core::cluster::{ExtensionExt, LayoutExt};
+use peerage_core::cluster::{ExtensionExt, Layout, LayoutExt};
 use peerage_core::hash::{BucketId, Key};
 use peerage_core::shard::Record;
 use rand::RngExt as _;
@@ -23,6 +23,7 @@ use crate::clients::io::Io;
 use crate::clients::resp::{Poll, words};
 use crate::machines::{Family, SimRng};
 use crate::oracle::ledger::Event;
+use crate::scenario::keyspace::MIXED;
 use crate::trace::excuses::LOST_WRITE;
 use crate::world::World;
 use model::{Subject, flatten};
@@ -124,8 +125,8 @@ impl Converters {
     }
 
     /// Begins a conversion or cancels one. The operator reads the layout, and not the reply.
-    fn operate(&mut self, io: &mut Io<'_>, via: usize) {
-        let bucket = BucketId::named(BUCKET);
+    fn operate(&mut self, io: &mut Io<'_>, via: usize, name: &str) {
+        let bucket = BucketId::named(name);
         let Some(layout) = io.hosts[via].layout() else { return };
         let was_converting = layout.is_converting(bucket);
         let is_single = layout.extension.partitioning().single.contains(&bucket);
@@ -137,7 +138,7 @@ impl Converters {
         let client = self.connections.end - 1;
         io.hang_up(client);
         if (!was_converting || self.random.random_ratio(1, 8)) && io.connect(client, Some(via)) {
-            let line = format!(r#"{{"cmd":"BUCKET_CONVERT","bucket":"{BUCKET}",{field}}}"#);
+            let line = format!(r#"{{"cmd":"BUCKET_CONVERT","bucket":"{name}",{field}}}"#);
             io.send(client, (line + "\n").into());
         }
     }
@@ -185,7 +186,8 @@ impl ClientFamily for Converters {
         if io.env.elapsed_us() >= self.next_command_us {
             self.next_command_us = io.env.elapsed_us() + self.random.random_range(0..2_000_000);
             let via = self.random.random_range(0..io.hosts.len());
-            self.operate(io, via);
+            let is_mixed = io.hosts[via].has_bucket(MIXED) && self.random.random();
+            self.operate(io, via, if is_mixed { MIXED } else { BUCKET });
         }
     }
 
@@ -210,11 +212,13 @@ impl ClientFamily for Converters {
     }
 }
 
+/// Whether one of the operator's conversions is under way.
+pub(super) fn is_converting(layout: &Layout) -> bool {
+    [BUCKET, MIXED].into_iter().any(|name| layout.is_converting(BucketId::named(name)))
+}
+
 fn is_over(world: &World) -> bool {
-    !world
-        .hosts
-        .iter()
-        .any(|host| host.layout().is_some_and(|it| it.is_converting(BucketId::named(BUCKET))))
+    !world.hosts.iter().any(|host| host.layout().is_some_and(|layout| is_converting(layout)))
 }
 
 /// Waits for the last conversion in the healed cluster.

@@ -41,7 +41,7 @@ pub(crate) fn open(world: &mut World) {
     world.with_family(|converters: &mut Converters, io| {
         converters.end(io);
         converters.connections().for_each(|client| io.hang_up(client));
-        converters.operate(io, 0);
+        converters.operate(io, 0, BUCKET);
     });
     world.wait_long(PATIENCE_US, |world| !is_over(world));
     for _ in 0..CRASHES {

@@ -59,6 +59,7 @@ impl World {
             || log.transactions > 0
             || log.extras.racers > 0
             || log.extras.spanning > 0
+            || log.extras.commands > 0
             || log.extras.flooders > 0;
         (1..all.len()).contains(&lost)
             && (2 * lost <= all.len() || !uses_log && truth.ordered.keys.is_empty())

@@ -1,0 +1,217 @@
+//! Searches for a serial run of the calls of one round that respects real time and gives their
+//! replies. The store promises three things less than one Redis server does:
+//!
+//! * A plain read may show a plain write that is still in flight and that a later read misses. So
+//!   the read may take its place as late as the end of that write.
+//! * Each node hides an expired value by its own clock.
+//! * A key of an evicting bucket may go at any time, but then stays away.
+
+use peerage_core::api::databases;
+use peerage_core::hash::Key;
+use peerage_core::ordering::OrderBy;
+use peerage_core::redis::serial::{self, LONG_TTL_S, SerialStore};
+use peerage_core::wire::encode_resp2;
+
+use super::replies::describe;
+use crate::clients::resp::{Words, replies};
+use crate::machines::clock::UNIX_MS_START;
+use crate::oracle::order::{Span, Specification, Timing};
+
+/// Clocks count whole milliseconds.
+const CLOCK_STEP_US: u64 = 2_000;
+
+/// Commands that take effect at one instant, if at all.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Call {
+    pub(super) database: usize,
+    pub(super) commands: Vec<Words>,
+    /// The reply to each command; empty if they are not known.
+    pub(super) replies: Vec<String>,
+    pub(super) began_us: u64,
+    /// `u64::MAX` if the outcome is unknown.
+    pub(super) ended_us: u64,
+    /// Whether it is one command that may bypass the log.
+    pub(super) is_plain: bool,
+    /// How the call was sent, for reports.
+    pub(super) label: String,
+}
+
+struct Search {
+    /// Both are in the order of their beginning.
+    completed: Vec<Call>,
+    unknown: Vec<Call>,
+    /// The most by which two clocks differ.
+    skew_us: u64,
+    evicts: bool,
+}
+
+/// Describes the calls that no serial run explains, if there are any.
+pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64, evicts: bool) -> Result<(), String> {
+    calls.order_by_key(|call| call.began_us);
+    let (completed, unknown) = calls.into_iter().partition(|call| call.ended_us < u64::MAX);
+    let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
+    let search = Search { completed, unknown, skew_us, evicts };
+    let span = |call: &Call| {
+        let shown = search.calls().filter(|write| call.may_show_early(write));
+        (call.began_us, shown.map(|write| write.ended_us).fold(call.ended_us, u64::max))
+    };
+    let timing = Timing {
+        completed: search.completed.iter().map(span).collect(),
+        unknown: search.unknown.iter().map(|call| vec![span(call)]).collect(),
+    };
+    timing.search(&search)
+}
+
+impl Call {
+    pub(super) fn may_leave_its_database(&self) -> bool {
+        self.commands.iter().flatten().any(|word| word == "MOVE" || word == "DB")
+    }
+
+    fn is_read(&self) -> bool {
+        self.commands.iter().all(|command| serial::is_read(&command[0]))
+    }
+
+    /// Whether it names a key, or has a pattern of `SORT` for it.
+    fn may_use(&self, key: &[u8]) -> bool {
+        let mut words = self.commands.iter().flatten().map(String::as_bytes);
+        words.any(|word| word.strip_suffix(b"*").map_or(word == key, |head| key.starts_with(head)))
+    }
+
+    /// Whether this is a plain read whose reply may come from that plain write.
+    fn may_show_early(&self, write: &Self) -> bool {
+        self.is_plain
+            && write.is_plain
+            && self.is_read()
+            && !write.is_read()
+            && write.began_us <= self.ended_us
+            && self.may_use(write.commands[0][1].as_bytes())
+    }
+
+    /// Whether one of its commands has this relative TTL in milliseconds.
+    fn has_ttl(&self, ttl_ms: &str) -> bool {
+        self.commands.iter().any(|command| match command[0].as_str() {
+            "PEXPIRE" | "PSETEX" | "RESTORE" => command[2] == ttl_ms,
+            _ => command.windows(2).any(|pair| pair[0] == "PX" && pair[1] == ttl_ms),
+        })
+    }
+
+    /// The store after its commands, if they give its replies.
+    fn run(&self, mut store: SerialStore) -> Option<SerialStore> {
+        for (index, command) in self.commands.iter().enumerate() {
+            let result = encode_resp2(&store.run(self.database, command, UNIX_MS_START));
+            let reply = describe(command, replies::parse(&result).first()?);
+            if self.replies.get(index).is_some_and(|told| *told != reply) {
+                return None;
+            }
+        }
+        Some(store)
+    }
+
+    fn line(&self) -> String {
+        let Self { began_us, ended_us, label, .. } = self;
+        let end =
+            if *ended_us == u64::MAX { String::from("unknown") } else { ended_us.to_string() };
+        let commands: Vec<String> = self.commands.iter().map(|words| words.join(" ")).collect();
+        let (commands, replies) = (commands.join(", "), self.replies.join(", "));
+        format!("[{began_us}..{end} us] {label} {} -> {replies}", commands.escape_default())
+    }
+}
+
+impl Specification for Search {
+    type Store = SerialStore;
+
+    fn after_completed(&self, store: &SerialStore, index: usize) -> Vec<SerialStore> {
+        self.place(store, &self.completed[index])
+    }
+
+    fn after_unknown(&self, store: &SerialStore, class: usize, _by_us: u64) -> Vec<SerialStore> {
+        self.place(store, &self.unknown[class])
+    }
+
+    fn is_passive(&self, index: usize) -> bool {
+        self.completed[index].is_read()
+    }
+
+    fn describe(&self, index: usize) -> String {
+        let stuck = &self.completed[index];
+        let earlier = self.calls().filter(|call| call.began_us <= stuck.ended_us);
+        let earlier: Vec<String> = earlier.map(Call::line).collect();
+        format!("{}, among: {}", stuck.line(), earlier.join("; "))
+    }
+}
+
+impl Search {
+    fn calls(&self) -> impl Iterator<Item = &Call> {
+        self.completed.iter().chain(&self.unknown)
+    }
+
+    /// The stores after a call that fit its replies.
+    fn place(&self, store: &SerialStore, call: &Call) -> Vec<SerialStore> {
+        // What the call may find, each with the keys that only its node takes to have expired.
+        let mut views: Vec<(SerialStore, Vec<&Key>)> = vec![(store.clone(), Vec::new())];
+        for (key, value) in store.values.iter().filter(|(key, _)| call.may_use(&key.bytes)) {
+            let expiry = self.expiry(value.expiry_ms).filter(|span| span.0 <= call.ended_us);
+            if expiry.is_some() || self.evicts && key.bucket == databases()[0] {
+                let mut without = views.clone();
+                for (view, hidden) in &mut without {
+                    view.values.remove(key);
+                    hidden.extend(expiry.map(|_| key));
+                }
+                if expiry.is_some_and(|span| span.1 < call.began_us) {
+                    views.clear();
+                }
+                views.append(&mut without);
+            }
+        }
+        let run = |(view, hidden): (SerialStore, Vec<&Key>)| {
+            let mut after = call.run(view)?;
+            for key in hidden {
+                after.values.entry(key.clone()).or_insert_with(|| store.values[key].clone());
+            }
+            Some(after)
+        };
+        views.into_iter().filter_map(run).collect()
+    }
+
+    /// When a value of the serial run expires in the cluster, if it does during the simulation.
+    fn expiry(&self, expiry_ms: u64) -> Option<Span> {
+        let ttl_ms = expiry_ms.checked_sub(UNIX_MS_START).filter(|ms| ms / 1_000 < LONG_TTL_S)?;
+        let (word, ttl_us) = (ttl_ms.to_string(), ttl_ms * 1_000);
+        let call = self.calls().find(|call| call.has_ttl(&word))?;
+        let first_us = (call.began_us + ttl_us).saturating_sub(self.skew_us);
+        Some((first_us, call.ended_us.saturating_add(ttl_us).saturating_add(self.skew_us)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::resp::words;
+
+    /// Whether these commands, sent 100 ms apart, may get these replies.
+    fn holds(history: &[(&str, &str)], evicts: bool) -> bool {
+        let call = |(step, &(line, reply)): (u64, &(&str, &str))| Call {
+            commands: vec![words(line)],
+            replies: vec![reply.to_owned()],
+            began_us: step * 100_000,
+            ended_us: step * 100_000 + 1,
+            ..Call::default()
+        };
+        check((0..).zip(history).map(call).collect(), 0, evicts).is_ok()
+    }
+
+    #[test]
+    fn a_value_expires_neither_early_nor_late() {
+        let reads = |[first, second]: [&str; 2]| {
+            holds(&[("SET a 7 PX 150", "OK"), ("GET a", first), ("GET a", second)], false)
+        };
+        assert_eq!([["7", "nil"], ["nil", "nil"], ["7", "7"]].map(reads), [true, false, false]);
+    }
+
+    #[test]
+    fn only_an_evicting_bucket_loses_a_key_and_then_for_good() {
+        let history = [("SADD a 1 2", "2"), ("SCARD a", "0"), ("SCARD a", "2")];
+        assert!(holds(&history[..2], true));
+        assert!(!holds(&history[..2], false) && !holds(&history, true));
+    }
+}
