@@ -15,7 +15,7 @@ use std::ops::Range;
 
 use peerage_core::api::{Capability, Subcode};
 use peerage_core::causality::NodeId;
-use peerage_core::cluster::{ExtensionExt, LayoutExt};
+use peerage_core::cluster::ExtensionExt;
 use peerage_core::limits::DISK_STALLED_MS;
 use peerage_core::time::{Mono, Now};
 use peerage_core::wire::{Condition, Conditions, GaugesExt, Readiness};

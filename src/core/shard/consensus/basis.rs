@@ -4,7 +4,7 @@
 //! to add to what the leader read, a majority read would have given the same result.
 
 use super::env::Env;
-use crate::causality::{ActorExt, Object};
+use crate::causality::{ActorExt, Dot, Object, VersionVector};
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::protocol::consensus::{Basis, KeyBasis};
@@ -38,15 +38,24 @@ pub(super) fn check(basis: &Basis, env: &mut Env<'_, '_>, checked: &mut usize) -
     (waiting == 0).then_some(true)
 }
 
-fn agrees(read: &KeyBasis, other: &Object, has_plain_writes: bool) -> bool {
+/// Whether a replica's copy shows the version that was read: it has the same values, and if there
+/// are none it knows the same deletes. An offer and a majority read both count replicas by this.
+pub(super) fn has_version(
+    copy: &Object,
+    dots: impl Iterator<Item = Dot>,
+    context: &VersionVector,
+    has_plain_writes: bool,
+) -> bool {
     // Two empty objects can hide a plain delete that only one replica has seen.
-    let is_exact = !read.dots.is_empty() || !has_plain_writes;
+    copy.dots().eq(dots)
+        && (!copy.entries.is_empty() || !has_plain_writes || copy.ctx.dominates(context))
+}
+
+/// A replica agrees if it has nothing to add, and has the version or gets it with the entry.
+fn agrees(read: &KeyBasis, other: &Object, has_plain_writes: bool) -> bool {
     let knows_more = other.dots().chain(other.ctx.retry_markers()).any(|dot| !read.ctx.covers(dot))
         || read.dots.iter().any(|&dot| other.supersedes(dot))
-        || !is_exact && !read.ctx.dominates(&other.ctx);
-    let knows_less = || {
-        !other.dots().eq(read.dots.iter().copied()) || !is_exact && !other.ctx.dominates(&read.ctx)
-    };
+        || read.dots.is_empty() && has_plain_writes && !read.ctx.dominates(&other.ctx);
     // A plain write that only the leader holds needs a retry marker
     // (`leader/round/majority_read.rs`).
     let catches_up =
@@ -54,5 +63,7 @@ fn agrees(read: &KeyBasis, other: &Object, has_plain_writes: bool) -> bool {
     if planted(Bug::LogReadNotWrittenBack) {
         return !knows_more;
     }
-    !knows_more && (catches_up || !knows_less())
+    !knows_more
+        && (catches_up
+            || has_version(other, read.dots.iter().copied(), &read.ctx, has_plain_writes))
 }

@@ -1,6 +1,7 @@
 //! Directed tests of the log in states that random runs rarely reach.
 
 mod deadlines;
+mod exhaustive;
 mod intents;
 mod isolation;
 mod leaders;

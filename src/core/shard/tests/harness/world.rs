@@ -130,6 +130,8 @@ pub(crate) struct World {
     pub gossips: bool,
     /// Whether anti-entropy messages are dropped.
     pub loses_syncs: bool,
+    /// If set, it takes the messages between nodes in place of the network, after their two ends.
+    pub withheld: Option<Vec<(usize, usize, Message)>>,
     /// The anti-entropy settings for nodes that start from now on.
     pub sync: SyncConfig,
     /// Bytes of the frames in which one node replicated something to another.
@@ -176,6 +178,7 @@ impl World {
             cut: BTreeSet::new(),
             gossips: true,
             loses_syncs: false,
+            withheld: None,
             sync: SyncConfig::default(),
             replicated_bytes: 0,
             queue: BTreeMap::new(),
@@ -646,6 +649,9 @@ impl World {
         if to == from {
             let delay = self.random.random_range(0..=20);
             return self.later(delay, Event::Deliver { from: sender, to, epoch, message });
+        }
+        if let Some(withheld) = &mut self.withheld {
+            return withheld.push((from, to, message));
         }
         *self.sent.entry(kind(&message)).or_default() += 1;
         if matches!(message, Message::Replicate { .. }) {

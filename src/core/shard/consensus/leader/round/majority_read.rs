@@ -18,6 +18,7 @@ use crate::marks::sometimes;
 use crate::ordering::OrderBy;
 use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
+use crate::shard::consensus::basis::has_version;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::proposer::{Proposer, Term};
 use crate::shard::consensus::leader::requests::Waiter;
@@ -262,13 +263,11 @@ impl MajorityRead {
         }
         for (index, (key, own)) in snapshot.objects.iter_mut().enumerate() {
             let merged = self.merged(index, own);
-            // Two empty answers can hide a plain delete that only one replica has seen.
-            let is_exact = !merged.entries.is_empty() || env.cx.view.is_linearizable(key.bucket);
+            let has_plain_writes = !env.cx.view.is_linearizable(key.bucket);
             let agrees = |node| {
                 let answer = self.answers.get(&node).map(|objects| &objects[index]);
                 answer.or((node == env.me).then_some(&*own)).is_some_and(|object| {
-                    object.dots().eq(merged.dots())
-                        && (is_exact || object.ctx.dominates(&merged.ctx))
+                    has_version(object, merged.dots(), &merged.ctx, has_plain_writes)
                 })
             };
             // The handover brings the target set the writes of the log, but no plain ones.
