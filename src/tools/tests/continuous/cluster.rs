@@ -136,7 +136,8 @@ impl Nodes for Link {
         };
         let text = self.route.exchange(self.first, calls.iter().map(line).collect());
         let replies: Vec<&str> = text.lines().collect();
-        let outcome = |(index, call)| judge(call, self.first, replies.get(index).copied());
+        let outcome =
+            |(index, call): (usize, &Call)| judge(call, self.first, replies.get(index).copied());
         let outcomes: Vec<_> = calls.iter().enumerate().map(outcome).collect();
         if replies.len() < calls.len() || outcomes.iter().all(may_succeed_elsewhere) {
             self.first = (self.first + 1) % self.count;

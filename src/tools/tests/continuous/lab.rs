@@ -1,4 +1,4 @@
-//! The surroundings of a backup: its cluster, its clock and its disk, and the order of the troubles.
+//! The surroundings of a backup: its cluster, clock and disk, and the order of the troubles.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -121,10 +121,19 @@ impl Lab {
             // The disk must have room for the last backup, the next one and its temporary file.
             let fulls = || points(&plain_host(&self.disk)).iter().filter(|p| p.is_full).count();
             if trouble != Trouble::DiskShrinks || fulls() >= 3 {
-                let place = (in_use + [0, 0, 0, 1, 2][state.random.random_range(0..5)]) % 3;
+                let place =
+                    if state.random.random() { in_use } else { state.random.random_range(0..3) };
                 state.planned.pop();
                 self.switch(state, trouble, place);
             }
+        }
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.machine.notes().join("\n"));
         }
     }
 }

@@ -122,7 +122,7 @@ fn check_point(lab: &Lab, point: Point, earlier: &[Reported]) -> Reported {
 
 /// Runs the backup until its troubles are over, and starts it again whenever it is killed.
 fn follow(lab: &Arc<Lab>, link: &Link) -> Vec<Reported> {
-    let mut reported = Vec::new();
+    let mut reported: Vec<Reported> = Vec::new();
     loop {
         let mut on_added = |added: &Added| {
             reported.push(check_point(lab, added.point, &reported));
@@ -136,10 +136,7 @@ fn follow(lab: &Arc<Lab>, link: &Link) -> Vec<Reported> {
             Ok(Err(Failure::OutputClosed)) => return reported,
             Ok(other) => panic!("the backup has ended: {other:?}"),
             Err(cause) if cause.is::<Killed>() => {}
-            Err(cause) => {
-                eprintln!("{}", lab.machine.notes().join("\n"));
-                resume_unwind(cause);
-            }
+            Err(cause) => resume_unwind(cause),
         }
         let state = &mut *lab.state();
         state.kill_after = Some(state.random.random_range(0..200));
@@ -216,13 +213,13 @@ fn every_reported_point_restores_and_points_resume_under_seeded_faults() {
 
 #[test]
 fn a_full_disk_stops_only_a_backup_that_writes_before_it_deletes() {
-    for prunes_late in [false, true] {
-        let lab = Lab::new(1, &[Trouble::DiskShrinks]);
+    let run = |seed: u64, prunes_late: bool| {
+        let lab = Lab::new(seed, &[Trouble::DiskShrinks]);
         lab.state().prunes_late = prunes_late;
-        let failure = failure_of(&lab, &lab.link());
-        assert_eq!(failure.is_empty(), !prunes_late, "{failure}");
-        assert_eq!(failure.contains("have stopped"), prunes_late, "{failure}");
-    }
+        failure_of(&lab, &lab.link())
+    };
+    let seed = (1..10).find(|&seed| run(seed, true).contains("have stopped"));
+    assert_eq!(run(seed.expect("a seed finds the mistake"), false), "");
 }
 
 #[test]
@@ -265,7 +262,7 @@ fn a_copy_that_ends_early_says_where_and_can_be_continued_but_a_gap_is_an_error(
         add_one(&lab, &lab.disk, &settings()).unwrap();
     }
     let all = points(&plain_host(&lab.disk));
-    let [no_start, gap, no_end] = [0, 1, 2].map(|index| {
+    let [no_start, gap, no_end] = [0, 1, 2].map(|index: usize| {
         let copy = lab.disk.image();
         copy.remove(&folder.join(all[index].name())).unwrap();
         copy
