@@ -310,6 +310,7 @@ pub const NAMES: &[&str] = &[
     "recovery found a layout promise",
     "a rollback was detected at startup",
     "a rolled-back node recovered its vote",
+    "corruption of unknown records cost a node its vote",
     "a rollback was detected after the startup check",
     "a node switched to a new epoch",
     "the rollback check timed out",

@@ -326,6 +326,8 @@ bugs! {
     /// A coordinator does not say that it cannot reach the leader of a log, so the replicas that
     /// can keep referring it there. V2.
     CutOffLeaderKept = "cut-off-leader-kept",
+    /// A node that has lost unknown records votes on layouts as if it had all its promises. P1.
+    CorruptPromiseForgotten = "corrupt-promise-forgotten",
     /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
     BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.

@@ -389,6 +389,9 @@ pub impl Node {
         let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
         let is_empty = clocks.all(PartitionClock::is_empty);
         cluster.set_empty(is_empty);
+        if recovered.damage.unnamed {
+            cluster.on_unnamed_loss(recovered.damage.fingerprint());
+        }
         cluster.set_restored(restored);
         let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
         let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;

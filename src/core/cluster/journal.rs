@@ -127,7 +127,10 @@ impl Journal {
     }
 
     pub(crate) fn store_rebuild_state(&mut self, rebuild: RebuildState, out: &mut Output) -> Seq {
-        self.write(SLOT_REBUILD, &rebuild, out)
+        match rebuild.corruption {
+            Some(fingerprint) => self.write(SLOT_REBUILD, &(rebuild, fingerprint), out),
+            None => self.write(SLOT_REBUILD, &rebuild, out),
+        }
     }
 
     pub(crate) fn store_peer_positions(
@@ -196,7 +199,11 @@ impl Recovered {
                 }
                 SLOT_ACCEPTOR => recovered.acceptor = Some(decode(slot, body)?),
                 SLOT_JOIN_TARGET => recovered.join_target = Some(decode(slot, body)?),
-                SLOT_REBUILD => recovered.rebuild = decode(slot, body)?,
+                SLOT_REBUILD => {
+                    let corruption =
+                        decode::<(RebuildState, u64)>(slot, body).ok().map(|both| both.1);
+                    recovered.rebuild = RebuildState { corruption, ..decode(slot, body)? };
+                }
                 SLOT_PEER_POSITIONS => recovered.peer_positions = decode(slot, body)?,
                 SLOT_MOVED => recovered.moved = decode(slot, body)?,
                 SLOT_LOG_FORMAT | SLOT_LOG_FORMAT_4 | SLOT_LEVEL_4 | SLOT_LOG_FORMAT_5 => {
@@ -245,6 +252,23 @@ fn newer(slot: u8) -> Refusal {
 mod tests {
     use super::*;
     use crate::cluster::message::WalPosition;
+
+    #[test]
+    fn earlier_releases_can_read_a_rebuild_record_with_a_fingerprint() {
+        for corruption in [None, Some(77)] {
+            let (state, mut out) = (
+                RebuildState { since: 9, corruption, ..RebuildState::default() },
+                Output::default(),
+            );
+            Journal::default().store_rebuild_state(state, &mut out);
+            let ControlRecord { slot, body } = out.records.remove(0).1;
+            assert_eq!(
+                postcard::from_bytes::<(u32, bool, bool)>(&body[1..]),
+                Ok((9, false, false))
+            );
+            assert_eq!(Recovered::read(&BTreeMap::from([(slot, body)])).unwrap().rebuild, state);
+        }
+    }
 
     #[test]
     fn earlier_releases_can_read_an_epoch_record_with_unheard_members() {

@@ -116,6 +116,16 @@ pub impl Cluster {
         self.handshakes.stray.set_empty(&mut self.cx, is_empty);
     }
 
+    /// Says that the WAL has lost records that it cannot identify. Call it before the first step.
+    fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) {
+        self.rollback.on_unnamed_loss(fingerprint);
+    }
+
+    /// Whether this node must recover its Paxos promises before it votes again.
+    fn has_lost_vote(&self) -> bool {
+        self.rollback.has_lost_vote()
+    }
+
     /// Says what the data directory is marked as. Call it before the first step.
     fn set_restored(&mut self, restored: Option<Restored>) {
         if let Some(restored) = restored {

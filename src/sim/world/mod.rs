@@ -376,6 +376,7 @@ impl World {
             Effect::Rebuilt(shard) => {
                 quorums::on_rebuilt(&mut self.truth, &self.hosts, place, shard);
             }
+            Effect::LostVote => self.promises.forget(place),
             Effect::Promised(decision, ballot) => self.promises.told(place, decision, ballot),
             Effect::Recalled(decision, ballot) => {
                 if let Some(text) = self.promises.broken(place, decision, ballot) {

@@ -70,6 +70,10 @@ pub(crate) struct RebuildState {
     pub(crate) is_rebuilding: bool,
     /// The node has lost its Paxos promises and may not vote.
     pub(crate) has_no_vote: bool,
+    /// The fingerprint of the last corruption that has cost the node its vote. It follows the other
+    /// fields in their record, where earlier releases ignore it.
+    #[serde(skip)]
+    pub(crate) corruption: Option<u64>,
 }
 
 /// The state of rollback detection, for this node and on behalf of its peers. A method that takes
@@ -234,6 +238,22 @@ impl RollbackDetector {
             RebuildState { .. } if self.until.is_some() => RollbackStatus::Asking,
             RebuildState { .. } => RollbackStatus::Whole,
         }
+    }
+
+    /// The WAL has lost unknown records, which may have been promises. Corrupt bytes stay in their
+    /// file, so the vote is recovered only once for each `fingerprint`.
+    pub(crate) fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) {
+        if planted(ExtraBug::CorruptPromiseForgotten) {
+            return;
+        }
+        if fingerprint.is_none() || fingerprint != self.rebuild.corruption {
+            sometimes!("corruption of unknown records cost a node its vote");
+            (self.rebuild.has_no_vote, self.rebuild.corruption) = (true, fingerprint);
+        }
+    }
+
+    pub(crate) fn has_lost_vote(&self) -> bool {
+        self.rebuild.has_no_vote
     }
 
     /// Whether this node may vote in Paxos.
@@ -507,8 +527,12 @@ impl RollbackDetector {
     fn begin_rebuild(&mut self, cx: &mut Context) {
         sometimes!("a rollback was detected at startup");
         self.begin_epoch(cx);
-        let mut rebuild =
-            RebuildState { since: cx.generation, is_rebuilding: true, has_no_vote: true };
+        let mut rebuild = RebuildState {
+            since: cx.generation,
+            is_rebuilding: true,
+            has_no_vote: true,
+            ..self.rebuild
+        };
         if planted(Bug::VoteForgotten) {
             rebuild.has_no_vote = false;
         }

@@ -108,8 +108,10 @@ pub(crate) enum Effect {
     Rebuilt(u16),
     /// The control plane sent a Paxos promise: the instance and the ballot.
     Promised(u64, Ballot),
-    /// The promise that the control plane recovered from an intact log.
+    /// The promise that the control plane recovered, and will vote by.
     Recalled(u64, Ballot),
+    /// Corruption has made the control plane give up its promises, and ask its peers for theirs.
+    LostVote,
     /// The process stops with this fatal error.
     Ended(String),
     /// A check of the node's own state has failed.
@@ -675,14 +677,18 @@ impl Process {
             return out.push(Effect::Ended(text));
         }
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();
-        let is_whole = found.damage.is_none();
         let settings = Settings { shards: setup.shards, ..setup.settings.clone() };
         let mut cluster = match Cluster::new(settings, &found.control, found.lsn, now) {
             Ok(cluster) => cluster.with_options(setup.options.clone()),
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
         cluster.set_restored(setup.restored);
-        if is_whole {
+        if found.damage.unnamed {
+            cluster.on_unnamed_loss(found.damage.fingerprint());
+        }
+        if found.damage.unnamed && cluster.has_lost_vote() {
+            out.push(Effect::LostVote);
+        } else {
             let (decision, ballot) = cluster.promised();
             out.push(Effect::Recalled(decision, ballot));
         }
@@ -1054,7 +1060,11 @@ impl Effect {
             self,
             Self::Put(..) | Self::Durable(..) | Self::Recovered(..) | Self::Rebuilt(_)
         );
-        is_of_log || matches!(self, Self::RolledBack | Self::Promised(..) | Self::Recalled(..))
+        is_of_log
+            || matches!(
+                self,
+                Self::RolledBack | Self::LostVote | Self::Promised(..) | Self::Recalled(..)
+            )
     }
 }
 

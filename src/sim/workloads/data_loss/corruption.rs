@@ -85,6 +85,7 @@ fn corrupt_replicas(
     for &place in &victims {
         world.stop(place);
         world.truth.budget.damaged.insert(place);
+        world.truth.damages.note_corruption("corruption", place, world.env.now_us);
         world.env.books.plan("corruption", false);
         if corrupt(world, place, target, &register.key(), random).is_some() {
             world.env.books.inject("corruption", false);

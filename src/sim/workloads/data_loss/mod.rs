@@ -27,6 +27,7 @@ pub(crate) fn strike(world: &mut World) {
     }
     world.truth.history.checked_only = Some(STILL_CHECKED);
     world.env.options.disk_us = world.env.options.disk_us.min(DISK_US_MAX);
+    let excuses = world.truth.history.excuses.clone();
     let mut registers = Registers::new(world);
     if extras.lax_durability && world.truth.history.violations().is_empty() {
         world.env.books.check("W8");
@@ -38,6 +39,8 @@ pub(crate) fn strike(world: &mut World) {
         let result = corruption::run(world, &mut registers);
         report(world, "W7 corruption is repaired, refused or reported", result);
     }
+    // An invariant that did not apply has needed no excuse.
+    world.truth.history.excuses = excuses;
 }
 
 fn report(world: &mut World, invariant: &'static str, result: Result<(), String>) {
