@@ -266,7 +266,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The continuous backup on {{ $labels.instance }} no longer reports."
-          description: "Check its host and metrics file. If it was retired, silence this for a week."
+          description: "Check its host and metrics file. If it was retired, silence this alert."
 
       - alert: PeerageBackupIncomplete
         expr: peerage_backup_damaged_collections > 0

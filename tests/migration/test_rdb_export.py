@@ -216,7 +216,7 @@ class RoundTrip(Exports):
                 client.call("FUNCTION", "LOAD", f"#!lua name={name}\n{code} {register} -- end")
             listed = client.call("FUNCTION", "LIST")
         file, said = self.export(node)
-        self.assertEqual(re.findall(r"converted the library (\w+)", said), [*headers[2:-2], "stray"])
+        self.assertEqual(re.findall(r"the library (\w+)", said), [*headers[2:-2], "stray"])
         exported = file.read_bytes()
         self.assertEqual(self.fetch(node)[0].read_bytes(), exported)
         calls = [("FCALL_RO", f"f{number}", 0) for number in range(len(headers))]

@@ -92,8 +92,8 @@ pub(crate) struct Statement {
     pub(crate) frame: Bytes,
     /// The range of each word in `frame`.
     pub(crate) marks: SmallVec<[Range<usize>; 4]>,
-    /// The script of an EVALSHA or the library of an FCALL, if the coordinator has it. For FUNCTION,
-    /// see `functions::IDEMPOTENT`.
+    /// The script of an EVALSHA or the library of an FCALL, if the coordinator has it.
+    /// For FUNCTION, see `functions::IDEMPOTENT`.
     pub(crate) script: Option<Bytes>,
 }
 
