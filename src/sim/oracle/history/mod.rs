@@ -131,7 +131,7 @@ pub struct History {
     /// Events that have yet to expire, by expiry time.
     ends: BTreeMap<u64, Vec<Event>>,
     /// The period in which some wall clock was too slow to judge the dates of request ids.
-    slow_clock: Option<crate::trace::excuses::Cause>,
+    slow_clock: Option<Cause>,
     /// The most advanced wall clock of any node.
     unix_ms: u64,
     /// The highest time that any wall clock has shown.
