@@ -122,8 +122,9 @@ impl ClientFamily for Probers {
             self.advance(io, index);
             let probe = self.probes[index].take().filter(|probe| probe.is_promised(io));
             let Some(mut probe) = probe.or_else(|| Probe::draw(io, client)) else { continue };
-            if io.env.now_us > probe.began_us.max(io.truth.health.topology_since_us) + bound_us(io)
-            {
+            // No attempt is made during an outage.
+            let since_us = probe.began_us.max(io.env.outage_us.end);
+            if io.env.now_us > since_us.max(io.truth.health.topology_since_us) + bound_us(io) {
                 probe.report(io);
                 continue;
             }

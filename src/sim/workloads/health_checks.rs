@@ -161,7 +161,8 @@ impl Probe {
 
     /// Returns whether the node still has time to notice.
     fn judge_unreported(&mut self, io: &mut Io<'_>, health: &Readiness, error: &str) -> bool {
-        let (now_us, since_us) = (io.env.now_us, self.unreported_since_us);
+        let (now_us, since_us) =
+            (io.env.now_us, self.unreported_since_us.max(io.env.outage_us.end));
         let is_paused = Subcode::BucketConverting.is_in(error);
         self.paused_since_us = is_paused.then(|| self.paused_since_us.unwrap_or(now_us));
         let due_us = match self.paused_since_us {
