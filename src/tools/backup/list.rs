@@ -21,9 +21,13 @@ pub(crate) fn list(host: &Host, folder: &Path) -> Result<Vec<Listed>, Failure> {
             "{shown} is not a directory; `peerage backup verify` describes a single backup"
         )));
     }
+    let listing = Listing::read(host, folder)?;
+    if let Some(warning) = listing.early_end() {
+        host.note(&format!("list: warning: {warning}"));
+    }
     let mut listed: Vec<Listed> = Vec::new();
     let mut previous: Option<u64> = None;
-    for point in Listing::read(host, folder)?.points {
+    for point in listing.points {
         let has_chain = point.is_full || previous == Some(point.number - 1);
         previous = has_chain.then_some(point.number);
         // A running backup may have pruned the file since the directory was read.
