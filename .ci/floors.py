@@ -25,6 +25,45 @@ SPANNING_SHARE = 0.4
 CEILING_SEEDS = 200
 # The most runs that may use each kind of excuse. A kind that is not listed fails.
 EXCUSE_CEILINGS = {
+    # Losses.
+    "a delete at one and a transaction ran before either heard of the other": 4,
+    "a delete at one ran on a node that no message of the open round had reached": 4,
+    "a deleted value returned at the limit on retry markers": 4,
+    "a disk lost a write unnoticed, or its only copy": 4,
+    "a field had forgotten its total at a delete": 4,
+    "a forged context removed a value": 4,
+    "a majority lost power before a lax durability had synced": 4,
+    "a write dropped an unseen loser at the limit on losers": 4,
+    "a wrong clock gave a later write an earlier timestamp": 4,
+    "an unannounced copy of a disk voted": 4,
+    "below feature level 4 the reset of a counter is inexact": 4,
+    "damaged disks forgot what a write had replaced": 4,
+    "during a fault, a delete at one missed a transaction": 4,
+    "every replica reported corruption of unknown keys": 4,
+    # Anomalies.
+    "a batch was replayed after its part was forgotten": 4,
+    "a cache had the newest value, and a later read missed it": 4,
+    "a counted subscriber left before its confirmation": 4,
+    "a damaged replica took back an expired value": 4,
+    "a damaged replica voted behind a gap in its log": 4,
+    "a fault destroyed a hint before the reply arrived": 4,
+    "a loser expired with its winner": 4,
+    "a plain delete overtook a write of the log": 4,
+    "a read of a damaged replica could have missed a write": 4,
+    "a slow clock hid the age of a forgotten request id": 4,
+    "a wrong clock expired a value early or late": 4,
+    "an unannounced copy of a disk answered": 4,
+    "clocks disagreed on the expiry of a value with a sibling": 4,
+    "recovery lost corrupt records without a report": 4,
+    "the copies of an empty retry counted for its write": 4,
+    # Failed or late requests.
+    "a client repeated a write whose reply was not kept": 4,
+    "a key that only corrupt disks hold waited for a read": 4,
+    "a read waited for a voter to catch up": 4,
+    "a request timed out on slow disks, and was sent again": 4,
+    "a secondary was cut off from a working primary": 4,
+    "a sick node stalled with a convergent write in flight": 4,
+    "health missed a bad link, or a slow or damaged node": 4,
 }
 # The coverage points that show a bound of src/core/bounds.rs being crossed.
 CROSSED_BOUNDS = [

@@ -371,7 +371,10 @@ impl Client {
         let is_truncated = half.is_some();
         let ring_epoch = io.truth.ring.oldest_epochs.values().copied().min().unwrap_or(0);
         let reach = Reach::of(kind.level(), &io.truth.sites, place);
-        kind.writes().iter().for_each(|&id| io.truth.history.attempted(id, reach));
+        for &id in kind.writes() {
+            io.truth.history.attempted(id, reach);
+            io.truth.history.note_level(id, kind.level());
+        }
         self.pending = Some(Pending {
             number,
             began_us: io.env.now_us,

@@ -18,7 +18,7 @@
 //! * S1: a session reads its own writes, and never a version that it saw replaced.
 //! * T1: a replaced value never returns.
 //! * T2: a write acknowledged before a delete began is gone after it, even if two leaders wrote it;
-//!   a key at its limit of retry markers is excused.
+//!   below `quorum`, a key at its limit of retry markers is excused.
 //! * E1, E2: an expired value is never returned, by the answering node's clock, and never returns
 //!   to a replica that purged it.
 //! * C1: replicas converge within 30 s of the last fault (plus the round trips of tiny comparison
@@ -127,7 +127,9 @@
 //!   fresh search or a session leaves out.
 //!
 //! A new oracle is called from `world/mod.rs` on an event or from `run/mod.rs` at the end, and has
-//! its id in `run/account.rs`.
+//! its id in `run/account.rs`. `report/verdict.rs` lists the invariants about progress. An oracle
+//! lets a violation pass only with an excuse (`trace/excuses.rs`); `clocks.rs` and `damage.rs` know
+//! when a fault can justify one.
 
 mod budget;
 pub(crate) mod catch_up;

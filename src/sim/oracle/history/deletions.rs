@@ -6,7 +6,7 @@
 //!
 //! A delete that saw one attempt of a request may remove the other attempts too, and must do so if
 //! the request was acknowledged (see `causality/retry.rs` in the core). The limit on retry markers
-//! per key, documented there, excuses a value that was attempted twice; such keys are counted.
+//! per key excuses a value that was attempted twice, if that was below `quorum` or without an id.
 
 use bytes::Bytes;
 use peerage_core::bounds::Bound;
@@ -44,14 +44,19 @@ impl History {
             return;
         };
         let attempts = tries.iter().filter_map(|&dot| self.events.get(&(partition, dot)));
-        let written_us = attempts.map(|event| event.at_us).min().unwrap_or(0);
+        let written_us = attempts.clone().map(|event| event.at_us).min().unwrap_or(0);
         // Only the loss of an event that may have removed the value can bring it back.
         let loss = self.loss_of(key, |dot, event| {
             tries.iter().any(|&attempt| attempt == dot || event.may_know(attempt))
                 || event.value.is_none() && event.at_us >= written_us
         });
-        let crowding = (facts.was_crowded && tries.len() > 1)
-            .then(|| (CROWDED, Cause::new("a retry", written_us..=self.now_us)));
+        let weakness = attempts.filter_map(|event| event.write).find_map(|id| {
+            let level = self.writes.get(&id)?.is_weak.then_some("a retry below quorum");
+            level.or((!self.named.contains_key(&id)).then_some("a retry without an id"))
+        });
+        let crowding = weakness
+            .filter(|_| facts.was_crowded && tries.len() > 1)
+            .map(|name| (CROWDED, Cause::new(name, written_us..=self.now_us)));
         if let Some((reason, cause)) = loss.or(crowding) {
             self.excuse(reason, key, Some(cause));
         } else {

@@ -199,6 +199,8 @@ struct Write {
     in_site_since_us: [Option<u64>; SITES_MAX],
     /// What all of its attempts so far have reached.
     attempted: Option<Reach>,
+    /// Whether one of them asked for less than `quorum`.
+    is_weak: bool,
     /// With a single replica: when another write of its batch was read, making this one visible
     /// too.
     due_since_us: Option<u64>,
@@ -289,6 +291,7 @@ impl History {
             firm_since_us: None,
             in_site_since_us: [None; SITES_MAX],
             attempted: None,
+            is_weak: false,
             due_since_us: None,
             batch: Vec::new(),
             dots: Dots::default(),

@@ -95,6 +95,14 @@ impl History {
         }
     }
 
+    /// Records the level of such an attempt.
+    pub(crate) fn note_level(&mut self, id: WriteId, level: Consistency) {
+        use Consistency::{Available, Local, One, Sloppy};
+        if let Some(write) = self.writes.get_mut(&id) {
+            write.is_weak |= matches!(level, One | Available | Local | Sloppy);
+        }
+    }
+
     /// Records that a majority in each of the sites of `reach` has acknowledged a write.
     pub(crate) fn acknowledged_in_sites(&mut self, id: WriteId, reach: Reach) {
         let Some(write) = self.writes.get_mut(&id) else { return };
