@@ -337,6 +337,11 @@ impl Worker {
         self.shard.report_clocks(range);
     }
 
+    /// See [`Shard::recheck_contents`].
+    pub fn recheck_contents(&mut self, now: Mono) {
+        self.shard.recheck_contents(now);
+    }
+
     /// See [`Shard::set_round_trips`].
     pub fn set_round_trips(&mut self, round_trips: RoundTrips) {
         self.shard.set_round_trips(round_trips);

@@ -85,6 +85,7 @@ use membership::gossip::Gossip;
 use membership::handshake::Handshakes;
 use membership::identity::next_epoch;
 use membership::join::Joins;
+use membership::restored::ForkWatch;
 use membership::rollback::RollbackDetector;
 use membership::witnesses::Witnesses;
 use publisher::Publisher;
@@ -226,6 +227,7 @@ pub struct Cluster {
     buckets: BucketChanges,
     ring: ring::Driver,
     rollback: RollbackDetector,
+    forks: ForkWatch,
     gossip: Gossip,
     detector: FailureDetector,
     clocks: Clocks,
@@ -262,6 +264,7 @@ impl Cluster {
                 Witnesses::new(recovered.unheard, recovered.bypassed),
                 now.mono,
             ),
+            forks: ForkWatch::default(),
             gossip: Gossip::new(recovered.moved, now.mono),
             detector: FailureDetector::new(now.mono),
             clocks: Clocks::new(now.mono),

@@ -138,6 +138,11 @@ pub impl Cluster {
         self.rollback.restored()
     }
 
+    /// Whether the shards must now compare their contents, because a log may have forked.
+    fn take_content_recheck(&mut self) -> bool {
+        self.forks.take_recheck(&self.cx, &self.gossip)
+    }
+
     /// What the shards must refuse, if the node is a stray. It changes only with the view.
     fn refused_requests(&self) -> Option<RefusedRequests> {
         self.handshakes.stray.refused_requests()

@@ -474,6 +474,11 @@ impl Control {
             self.dial(addrs);
         }
         self.publish_clocks();
+        if self.cluster.borrow_mut().take_content_recheck() {
+            for mailbox in &self.shared.shards {
+                mailbox.post(Mail::RecheckContents, 0);
+            }
+        }
         if let Some(view) = output.view.take() {
             if let Phase::Refused(text) = &view.phase {
                 self.end(text);

@@ -73,6 +73,8 @@ pub(crate) enum Mail {
     ClockRange(ClockRange),
     /// The round-trip times to other sites.
     RoundTrips(RoundTrips),
+    /// A member has rebuilt after a rollback that was found too late.
+    RecheckContents,
     /// See [`Input::Sick`].
     Sick(BTreeSet<NodeId>),
     /// The members whose disk or memory is full.
@@ -404,6 +406,7 @@ impl Shell {
             Mail::ClockRange(range) => worker.report_clocks(range),
             Mail::RoundTrips(round_trips) => worker.set_round_trips(round_trips),
             Mail::Sick(nodes) => self.inbox.borrow_mut().push_back(Input::Sick(nodes)),
+            Mail::RecheckContents => worker.recheck_contents(self.shared.clock.mono()),
             Mail::Full(nodes) => worker.set_full_members(nodes),
             Mail::Refuse(requests) => worker.refuse(requests),
             Mail::Limits(limits) => {

@@ -6,6 +6,8 @@
 //! excuses nothing if the node serves before its check has timed out although a replica knew
 //! better. Progress and convergence are never excused.
 
+use std::collections::BTreeSet;
+
 use peerage_core::bounds::Bound;
 use peerage_core::cluster::{LayoutRingExt, RollbackStatus};
 use peerage_core::hash::{Key, PartitionId};
@@ -17,10 +19,17 @@ use crate::trace::excuses::{Cause, Reason};
 
 const LOST: Reason = Reason::loss("an unannounced copy of a disk voted");
 const STALE: Reason = Reason::anomaly("an unannounced copy of a disk answered");
-/// The invariants that fail only until the node knows.
-const STALE_IDS: [&str; 5] = ["Q1", "Q2", "S1", "O1", "L3"];
-/// The invariants that a fork breaks for good. Some are checked only at the end of the run.
-const LOST_IDS: [&str; 7] = ["D1", "T1", "T2", "L1", "L2", "K1", "C3"];
+/// The invariants of messages and votes, which fail only until the node knows. They name no key.
+const MESSAGE_IDS: [&str; 2] = ["O1", "L3"];
+/// The invariants of reads, which fail until then too.
+const READ_IDS: [&str; 4] = ["B1", "Q1", "Q2", "S1"];
+/// The invariants of requests that act on a stale read. Their violations show later.
+const ORDER_IDS: [&str; 7] = ["A1", "D2", "D5", "K1", "L1", "O2", "T2"];
+/// The invariants that show a fork: one dot for two writes.
+const FORK_IDS: [&str; 2] = ["D3", "L2"];
+/// The invariants that fail for good, like those of reads, only where a log has forked or a clone
+/// has taken its writes with it.
+const DATA_IDS: [&str; 5] = ["C3", "D1", "D4", "H1", "T1"];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rollbacks(Vec<Rollback>);
@@ -37,12 +46,13 @@ struct Rollback {
     /// When the owner began to rebuild.
     ended_us: Option<u64>,
     is_reported: bool,
+    forked: BTreeSet<PartitionId>,
 }
 
 impl Rollbacks {
     pub(crate) fn watch(&mut self, place: Place, owner: Place, has_witness: bool) {
-        let (served, ended_us) = (None, None);
-        self.0.push(Rollback { place, owner, has_witness, served, ended_us, is_reported: false });
+        let (served, ended_us, is_reported, forked) = Default::default();
+        self.0.push(Rollback { place, owner, has_witness, served, ended_us, is_reported, forked });
     }
 
     /// Whether a host runs a clone that was started out of its original's sight.
@@ -52,25 +62,43 @@ impl Rollbacks {
 
     /// The excuse for a violation, if a copy that served explains it.
     pub(super) fn explain(
-        &self,
+        &mut self,
         invariant: &str,
         key: &Key,
         now_us: u64,
     ) -> Option<(Reason, Cause)> {
         let id = invariant.split(' ').next()?;
-        self.0.iter().find_map(|rollback| {
-            let (from_us, held) = rollback.served.as_ref()?;
-            let partition = key.token.partition(u16::try_from(held.len()).ok()?);
-            let is_stale = STALE_IDS.contains(&id) && rollback.ended_us.is_none();
-            let reason = if is_stale { STALE } else { LOST_IDS.contains(&id).then_some(LOST)? };
+        self.0.iter_mut().find_map(|rollback| {
+            let (reason, from_us) = (rollback.reason(id, key)?, rollback.served.as_ref()?.0);
             let name = if rollback.place == rollback.owner { "restore" } else { "clone" };
-            let cause = Cause::new(name, *from_us..=rollback.ended_us.unwrap_or(now_us));
-            held[usize::from(partition.0)].then_some((reason, cause.at(rollback.place)))
+            let cause = Cause::new(name, from_us..=rollback.ended_us.unwrap_or(now_us));
+            Some((reason, cause.at(rollback.place)))
         })
     }
 }
 
 impl Rollback {
+    fn reason(&mut self, id: &str, key: &Key) -> Option<Reason> {
+        let ((_, held), is_serving) = (self.served.as_ref()?, self.ended_us.is_none());
+        if MESSAGE_IDS.contains(&id) {
+            return (is_serving && held.contains(&true)).then_some(STALE);
+        }
+        let partition = key.token.partition(u16::try_from(held.len()).ok()?);
+        if key.bytes.is_empty() || !held[usize::from(partition.0)] {
+            return None;
+        }
+        if FORK_IDS.contains(&id) {
+            self.forked.insert(partition);
+            return Some(LOST);
+        }
+        if READ_IDS.contains(&id) && is_serving {
+            return Some(STALE);
+        }
+        let has_lost = self.place != self.owner || self.forked.contains(&partition);
+        let is_of_data = READ_IDS.contains(&id) || DATA_IDS.contains(&id);
+        (ORDER_IDS.contains(&id) || has_lost && is_of_data).then_some(LOST)
+    }
+
     fn watch_copy(&mut self, host: &Host, now_us: u64) {
         let Some((view, layout)) = host.view().zip(host.layout()) else { return };
         let is_clone = self.place != self.owner;

@@ -31,8 +31,6 @@ pub(crate) fn draw_options(options: &mut Options) {
     let mut log = calm.log;
     log.conditional = 50;
     (log.extras.absent_witness, log.extras.bounds) = (true, options.log.extras.bounds);
-    // Only the content check reconciles a log that has forked.
-    log.extras.content_check_us = 200_000;
     *options = Options { nodes, log, duration_us: 20_000_000, ..calm };
 }
 

@@ -5,8 +5,15 @@
 //! the WAL is opened, and when the node stops at once. Every start that finds it rebuilds, so a
 //! crash at any point of the recovery loses neither the operator's word nor a witness's.
 
+use super::gossip::Gossip;
+use crate::api::Capability;
+use crate::causality::NodeId;
 use crate::cluster::{Context, LayoutRingExt};
 use crate::hash::PartitionId;
+use crate::time::Mono;
+
+/// Time between two looks at the reports of the members, in milliseconds.
+const WATCH_MS: u64 = 500;
 
 /// Why a data directory is known to lack something that its node has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,6 +22,30 @@ pub enum Restored {
     InTime,
     /// A member has revealed it after the node had served and voted.
     TooLate,
+}
+
+/// Notices when a member has rebuilt after a rollback that was found too late. Its votes may have
+/// given one dot to two writes, which no comparison of clocks reveals.
+#[derive(Debug, Default)]
+pub(crate) struct ForkWatch {
+    rebuilt: Vec<NodeId>,
+    next_look: Mono,
+}
+
+impl ForkWatch {
+    /// Whether a further member has done so.
+    pub(crate) fn take_recheck(&mut self, cx: &Context, gossip: &Gossip) -> bool {
+        let is_due = cx.now.mono >= self.next_look && cx.supports(Capability::ContentCheck);
+        let Some(layout) = cx.chain.layout().filter(|_| is_due) else { return false };
+        self.next_look = cx.now.mono.plus_ms(WATCH_MS);
+        let has_rebuilt = |&node: &NodeId| {
+            let report = gossip.report_of(cx, node);
+            report.is_some_and(|report| !report.at_risk.is_empty() && report.is_complete(layout))
+        };
+        let rebuilt = layout.roles.keys().copied().filter(has_rebuilt).collect();
+        let before = std::mem::replace(&mut self.rebuilt, rebuilt);
+        self.rebuilt.iter().any(|node| !before.contains(node))
+    }
 }
 
 /// The partitions for which this node may have served or voted.

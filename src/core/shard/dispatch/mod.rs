@@ -349,6 +349,11 @@ impl Shard {
         self.shared.clocks.write.settle();
     }
 
+    /// Compares all contents with the other replicas soon, because a log may have forked.
+    pub(crate) fn recheck_contents(&mut self, now: Mono) {
+        self.features.content_check.hurry(now);
+    }
+
     /// Takes the round-trip times to other sites, by which timeouts are extended.
     pub(crate) fn set_round_trips(&mut self, round_trips: RoundTrips) {
         self.shared.latency.round_trips = round_trips;

@@ -827,6 +827,12 @@ impl Running {
         if let Some(times) = self.cluster.take_round_trips() {
             self.lanes.iter_mut().for_each(|lane| lane.worker.set_round_trips(times.clone()));
         }
+        if self.cluster.take_content_recheck() {
+            for (shard, lane) in (0..).zip(&mut self.lanes) {
+                lane.worker.recheck_contents(now.mono);
+                out.push(Effect::Turn(shard));
+            }
+        }
         if let Some(check) = self.cluster.take_clock_check() {
             self.lanes.iter_mut().for_each(|lane| lane.worker.set_clock_check(check));
         }

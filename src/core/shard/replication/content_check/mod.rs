@@ -1,5 +1,5 @@
 //! The content check: the part of anti-entropy that finds replicas with equal clocks and different
-//! data. Only a bug, or corruption that no checksum has caught, leaves them so.
+//! data. Only a bug, corruption that no checksum has caught, or a forked log leaves them so.
 //!
 //! | where | what |
 //! | --- | --- |
@@ -10,6 +10,7 @@
 //! Each shard walks around the ring, one short range at a time with a pause between them. So the
 //! cost per second does not depend on the amount of data, and writes maintain no hash. The walk
 //! begins at a random token, so that frequent restarts leave no range out.
+//! After a rollback that was found too late, a few passes run almost without pauses.
 //!
 //! Invariant: a replica repairs only itself, and only after it has heard from every holder.
 //!
@@ -38,6 +39,12 @@ use compare::CompareOp;
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// A node that has just started has more urgent work, so it first waits for this many pauses.
 const STARTUP_PAUSES: u64 = 12;
+/// The hurried passes. The first is partial, and one replica's repair can change another's verdict.
+const HURRIED_PASSES: u8 = 4;
+/// The pause between their ranges, in milliseconds.
+const HURRIED_PAUSE_MS: u64 = 20;
+/// The pause between those passes, in which the replicas' clocks can become equal.
+const PASS_PAUSE_MS: u64 = 3_000;
 
 /// The content check of one shard.
 #[derive(Debug, Default)]
@@ -47,6 +54,9 @@ pub(crate) struct ContentCheck {
     range_keys: u16,
     /// Where the next range begins; `None` until the walk has begun.
     cursor: Option<Token>,
+    /// The hurried passes that are left, and where the last range of the current one began.
+    hurried_passes: u8,
+    last_start: Option<Token>,
     /// When to check the next range; `None` while a range is being checked.
     pub(crate) deadline: Option<Mono>,
     /// The clock of each partition when it was first found ready. An earlier process or holder may
@@ -78,6 +88,17 @@ impl ContentCheck {
         }
     }
 
+    /// Checks every range soon, even if the shell has not enabled the regular check.
+    pub(crate) fn hurry(&mut self, now: Mono) {
+        let is_walking =
+            self.hurried_passes > 0 || self.pause_ms.is_some() && self.cursor.is_some();
+        if self.deadline.is_some() || !is_walking {
+            self.deadline = Some(now);
+        }
+        self.cursor.get_or_insert(Token(0));
+        (self.hurried_passes, self.last_start) = (HURRIED_PASSES, None);
+    }
+
     fn note_ready_partitions(&mut self, cx: &Context<'_>) {
         self.inherited.retain(|&id, _| cx.partitions.able_to(Duty::BeSource, id).is_some());
         for owned in cx.partitions.iter().filter(|owned| owned.may(Duty::BeSource)) {
@@ -90,7 +111,19 @@ impl ContentCheck {
             return;
         }
         self.note_ready_partitions(cx);
-        let Some((range, peer)) = self.next_range(cx) else { return self.pause(cx) };
+        let next = self.next_range(cx);
+        if self.hurried_passes > 0 {
+            let start = next.map(|(range, _)| range.start);
+            self.last_start = start.filter(|_| start > self.last_start);
+            if self.last_start.is_none() {
+                self.hurried_passes -= u8::from(next.is_some());
+                let pause_ms =
+                    if self.hurried_passes > 0 { Some(PASS_PAUSE_MS) } else { self.pause_ms };
+                self.deadline = pause_ms.map(|pause_ms| cx.now.mono.plus_ms(pause_ms));
+                return;
+            }
+        }
+        let Some((range, peer)) = next else { return self.pause(cx) };
         self.move_past(cx, range);
         CompareOp::begin(cx, range, peer);
     }
@@ -115,7 +148,8 @@ impl ContentCheck {
     }
 
     fn pause(&mut self, cx: &Context<'_>) {
-        self.deadline = self.pause_ms.map(|pause_ms| cx.now.mono.plus_ms(pause_ms));
+        let pause_ms = if self.hurried_passes > 0 { Some(HURRIED_PAUSE_MS) } else { self.pause_ms };
+        self.deadline = pause_ms.map(|pause_ms| cx.now.mono.plus_ms(pause_ms));
     }
 }
 
