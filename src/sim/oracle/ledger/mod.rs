@@ -398,7 +398,12 @@ impl Ledger {
         let mut held = BTreeSet::new();
         for record in records {
             if let InspectedKind::Key(record) = &record.contents {
-                let dots = record.dots.iter().copied().chain(record.object.dots());
+                // The entries of a vote or a hint have dots that are no events of this replica.
+                let is_event = |&dot: &Dot| {
+                    let event = (record.partition, dot);
+                    self.has_held(place, event) || self.had_stored(place, event)
+                };
+                let dots = record.dots.iter().copied().chain(record.object.dots().filter(is_event));
                 held.extend(dots.map(|dot| (record.partition, dot)));
             }
         }
