@@ -50,6 +50,8 @@ const PACE_STREAM: u64 = 0x7061_6365_2121_2121;
 const OVERLOAD_STREAM: u64 = 0x6f76_6572_6c6f_6164;
 /// The same for transactions across partitions.
 const SPANNING_STREAM: u64 = 0x7370_616e_6e69_6e67;
+/// The same for the clients of the whole command table.
+const COMMANDS_STREAM: u64 = 0x636f_6d6d_616e_6473;
 /// The same for reloaded settings.
 const RELOAD_STREAM: u64 = 0x7265_6c6f_6164_2121;
 /// The same for the level `available`.
@@ -120,6 +122,7 @@ pub impl Scenario {
         options.draw_growth();
         options.draw_overload();
         options.draw_spanning();
+        options.draw_commands();
         options.draw_reloads();
         options.draw_available();
         options.log.extras.bounds = Bounds::draw(seed);
@@ -198,6 +201,18 @@ impl Options {
         let has_level = self.begins_with(needed);
         if rng.random_ratio(1, 4) && has_level && self.log.mode == Mode::Masterless {
             self.log.extras.spanning = 3;
+        }
+    }
+
+    /// About a fifth of the seeds draw from the whole command table, above all those in which its
+    /// keys can meet evictions or conversions.
+    fn draw_commands(&mut self) {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(self.seed ^ COMMANDS_STREAM);
+        let is_mixed = self.log.extras.cachers > 0 || self.log.extras.converters > 0;
+        if rng.random_ratio(1 + u32::from(is_mixed), 5)
+            && self.begins_with(Capability::SpanningTransactions)
+        {
+            self.log.extras.commands = 3;
         }
     }
 
@@ -324,7 +339,8 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_draw_every_feature_in_both_modes() {
-        let features: [fn(&Options) -> bool; 15] = [
+        let features: [fn(&Options) -> bool; 16] = [
+            |it| it.log.extras.commands > 0,
             |it| it.log.extras.disaster,
             |it| it.pipelines > 0,
             |it| it.search,

@@ -63,6 +63,10 @@
 //! 6. A delete that bypasses the log also removes the values of the rounds that are under way
 //!    (`causality/rounds.rs`).
 //!
+//! `tests/exhaustive/` checks these rules. They leave one gap: a delete keeps no timestamp, so a
+//! loser that it missed takes effect after it, even if a read has shown the winner meanwhile. A
+//! guard (`leader/guard.rs`) on every round that may delete would close the gap.
+//!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
 //!
 //! Timestamps order plain writes with the log. The alternative, to write a SET again when it turns
