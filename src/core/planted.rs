@@ -328,6 +328,8 @@ bugs! {
     CutOffLeaderKept = "cut-off-leader-kept",
     /// A node that has lost unknown records votes on layouts as if it had all its promises. P1.
     CorruptPromiseForgotten = "corrupt-promise-forgotten",
+    /// A node that has lost its layouts to corruption founds a new cluster. P2.
+    CorruptNodeBootstraps = "corrupt-node-bootstraps",
     /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
     BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.

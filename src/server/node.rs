@@ -389,9 +389,7 @@ pub impl Node {
         let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
         let is_empty = clocks.all(PartitionClock::is_empty);
         cluster.set_empty(is_empty);
-        if recovered.damage.unnamed {
-            cluster.on_unnamed_loss(recovered.damage.fingerprint());
-        }
+        check_unnamed_loss(&mut cluster, &name, &recovered)?;
         cluster.set_restored(restored);
         let has_fixed_port = config.cluster_port.unwrap_or(config.port) != 0;
         let may_be_stray = is_empty && config.seeds.is_empty() && has_fixed_port;
@@ -729,6 +727,26 @@ fn open_wal(
     let files = Files::new(directory.wal.clone());
     OpenWal::open(settings, files, clock)
         .map_err(|source| StartError::Log { path: directory.wal.clone(), source })
+}
+
+/// Tells the operator and the control plane if recovery could not identify what it has lost.
+fn check_unnamed_loss(
+    cluster: &mut Cluster,
+    name: &str,
+    recovered: &Recovered,
+) -> Result<(), StartError> {
+    if !recovered.damage.unnamed {
+        return Ok(());
+    }
+    log!(
+        WARN,
+        node = name,
+        "the log has lost unknown records, so this node bootstraps no cluster and is rebuilt from \
+         the other replicas. A key that has no other replica may be stale or missing"
+    );
+    cluster
+        .on_unnamed_loss(recovered.damage.fingerprint())
+        .map_err(|refusal| StartError::Refused { text: refusal.to_string() })
 }
 
 fn control_plane(

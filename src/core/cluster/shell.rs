@@ -6,6 +6,7 @@ use super::ring::{Command, Plan, RingView, Room, ShardReport, Status};
 use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests, Restored};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
+use crate::planted::{ExtraBug, planted};
 use crate::time::{ClockCheck, ClockRange, Mono};
 
 impl Cluster {
@@ -117,8 +118,27 @@ pub impl Cluster {
     }
 
     /// Says that the WAL has lost records that it cannot identify. Call it before the first step.
-    fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) {
+    ///
+    /// # Errors
+    ///
+    /// If no layout is left, and the node has no seed through which to find its cluster.
+    fn on_unnamed_loss(&mut self, fingerprint: Option<u64>) -> Result<(), Refusal> {
         self.rollback.on_unnamed_loss(fingerprint);
+        if planted(ExtraBug::CorruptNodeBootstraps) {
+            return Ok(());
+        }
+        if self.cx.chain.newest().is_none() {
+            // The layouts may be among those records, so this directory only looks new.
+            self.cx.options.allow_bootstrap = false;
+            if self.cx.settings.seeds.is_empty() {
+                return Err(Refusal::new(
+                    "control_record_damaged",
+                    "the log is corrupt, and no longer says which cluster this node belongs to; \
+                     restore the data directory from a backup, or name a member with --seed",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Whether this node must recover its Paxos promises before it votes again.

@@ -683,8 +683,10 @@ impl Process {
             Err(refusal) => return out.push(Effect::Ended(refusal.to_string())),
         };
         cluster.set_restored(setup.restored);
-        if found.damage.unnamed {
-            cluster.on_unnamed_loss(found.damage.fingerprint());
+        if found.damage.unnamed
+            && let Err(refusal) = cluster.on_unnamed_loss(found.damage.fingerprint())
+        {
+            return out.push(Effect::Ended(refusal.to_string()));
         }
         if found.damage.unnamed && cluster.has_lost_vote() {
             out.push(Effect::LostVote);

@@ -16,7 +16,8 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
-use super::registers::{KEYS, Registers};
+use super::registers::{KEYS, Register, Registers};
+use crate::clients::resp::replies::Reply;
 use crate::machines::disk::SECTOR_BYTES;
 use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
@@ -64,6 +65,25 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
             if !world.env.books.excuse(UNNAMED, &register.key(), cause) {
                 return Err(register.mismatch(found));
             }
+        }
+    }
+    if running.len() == world.hosts.len() {
+        overwrite(world, registers)?;
+    }
+    Ok(())
+}
+
+/// Writes each key once more. That may be refused, but no older value may outlive it.
+fn overwrite(world: &mut World, registers: &Registers) -> Result<(), String> {
+    for Register { name, .. } in &registers.all {
+        if let Err(error) = registers.call(world, 0, "quorum", &format!("SET {name} new")) {
+            if error.contains("corrupt") {
+                world.env.books.judge("W7 a corrupt key could not be overwritten");
+            }
+        } else if let Ok(found) = registers.call(world, 0, "quorum", &format!("GET {name}"))
+            && found != Reply::Text(String::from("new"))
+        {
+            return Err(format!("{name} reads as {found:?} after it was overwritten"));
         }
     }
     Ok(())
