@@ -28,7 +28,7 @@ def lose_a_lock(restored, witness, other):
     restored.start()
     restored.wait_ready()
     witness.wait_ready()
-    wait_for("the lock", lambda: attempt(witness, "SET lock ada NX GET") == b"ada")
+    wait_for("the lock", lambda: attempt(witness, "SET lock ada NX GET") == "ada")
     restored.stop()
     witness.stop()
     shutil.rmtree(restored.data_dir)
@@ -49,7 +49,7 @@ class RestoredDisk(unittest.TestCase):
             self.assertIsNone(attempt(restored, "SET lock bob NX"))
             witness.start()
             wait_for("the rebuild", lambda: not mark.exists())
-            wait_for("the lock", lambda: attempt(restored, "GET lock") == b"ada")
+            wait_for("the lock", lambda: attempt(restored, "GET lock") == "ada")
             self.assertEqual(restored.metrics()[METRIC], 0)
 
     def test_a_rollback_that_is_found_too_late_is_reported(self):
