@@ -69,6 +69,57 @@ fn regression_scenarios_pass() {
     }
 }
 
+#[test]
+fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
+    assert_reaches(
+        "a_purge_behind_a_partition",
+        &["a purge waited for the writes of other replicas"],
+    );
+    assert_reaches(
+        "a_write_older_than_the_log",
+        &["a plain write was too old to win against the log"],
+    );
+    assert_reaches(
+        "a_counter_misses_its_reset",
+        &[
+            "a counter kept its oldest runs for a replica's resets",
+            "the oldest runs of a counter were added up",
+            "a counter had forgotten its total at a delete",
+        ],
+    );
+    assert_reaches(
+        "tiny_leases_and_tables",
+        &[
+            "the reading of a peer's clock was too old to date a write",
+            "a connection forgot its oldest read",
+            "a read was too old to be the context of a write",
+            "a lease of functions had ended",
+            "a lease of subscriptions had ended",
+            "a lease of tracked keys timed out",
+            "a permit was dropped at the limit",
+            "a leader forgot a delete that WATCH may need",
+            "an unused snapshot was closed",
+            "a journal of the change feed had no reader left",
+        ],
+    );
+}
+
+/// Runs a regression scenario with a few seeds, until it has reached these coverage points.
+fn assert_reaches(name: &str, points: &[&str]) {
+    let path = format!("{}/simulations/regressions/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+    let (mut rehearsal, mut missed) = (read(path.as_ref()), points.to_vec());
+    for seed in 1..=10 {
+        rehearsal.scenario.options.seed = seed;
+        let outcome = rehearsal.run(Keep::Nothing).expect("the cluster accepts the scenario");
+        assert!(outcome.violations.is_empty(), "{name}: {}", story(&outcome));
+        missed.retain(|point| outcome.marks.hit().all(|hit| hit != *point));
+        if missed.is_empty() {
+            return;
+        }
+    }
+    panic!("{name} did not reach {missed:?}");
+}
+
 /// A scenario whose faults did not happen proves nothing.
 fn assert_injected(path: &Path, outcome: &Outcome) {
     let missed: Vec<_> = outcome.account().missed_faults().collect();

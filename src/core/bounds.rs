@@ -129,7 +129,7 @@ bounds! {
     /// The deletes and absent keys that a leader remembers for WATCH. Beyond them, EXEC fails.
     WatchedDeletes = "watched_deletes", 1, crate::limits::LOG_DELETIONS_MAX as u64;
     /// How long an unused snapshot stays open. A later read of it is refused.
-    SnapshotIdleMs = "snapshot_idle_ms", 500, crate::limits::SNAPSHOT_IDLE_MS;
+    SnapshotIdleMs = "snapshot_idle_ms", 8_000, crate::limits::SNAPSHOT_IDLE_MS;
     /// How long an upload waits for its next part. A later part is refused.
     UploadIdleMs = "upload_idle_ms", 1_000, crate::limits::UPLOAD_IDLE_MS;
     /// How long a journal of the change feed is kept without a reader, who must then start again.

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use peerage_core::bounds::Bound;
 use peerage_core::api::RequestId;
 use peerage_core::api::collection::{Kind, KindExt};
 use peerage_core::hash::Key;
@@ -41,6 +42,8 @@ pub(crate) struct Uploads {
     links: Vec<Link>,
     upload: Option<Upload>,
     next_upload_us: u64,
+    /// When the last part that was stored had been sent.
+    stored_us: u64,
     /// The newest generation that was begun; they count from 1.
     begun: u64,
     /// The newest generation that was acknowledged or shown.
@@ -110,9 +113,10 @@ impl Uploads {
         let Upload { generation, part, .. } = *upload;
         let mut random = io.env.rng_now(Family::Wire, self.links[0].client, 4);
         let is_over = if reply["code"] == "aborted" {
-            // Only a clock that jumps can make an upload expire so soon.
+            // Only a clock that jumps can make an upload expire before its time.
+            let is_due = self.stored_us + Bound::UploadIdleMs.get() * 1_000 < io.env.now_us + 1_000;
             let cause = io.truth.clocks.wrong_during(self.next_upload_us..=io.env.now_us);
-            if !io.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(KEY), cause) {
+            if !is_due && !io.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(KEY), cause) {
                 io.truth.violate(COMPLETES, format!("part {part} of upload {generation}: {reply}"));
             }
             true
@@ -173,8 +177,10 @@ impl ClientFamily for Uploads {
         if self.links.is_empty() {
             return;
         }
+        let sent_us = self.links[0].sent_us;
         if let Some(reply) = self.links[0].poll(io) {
             self.on_stored(io, &reply);
+            self.stored_us = sent_us.filter(|_| reply["ok"] == true).unwrap_or(self.stored_us);
         }
         if let Some(reply) = self.links[1].poll(io) {
             self.on_read(io, &reply);
