@@ -104,6 +104,28 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
     );
 }
 
+#[test]
+fn scenarios_cross_the_bounds_of_retries() {
+    assert_reaches("a_hint_drops_its_oldest_writes", &["a hint dropped its oldest writes"]);
+    assert_reaches(
+        "a_retry_after_its_id_is_forgotten",
+        &["a request was older than the results of its log"],
+    );
+    assert_reaches(
+        "retries_beyond_every_bound",
+        &[
+            "a request id expired",
+            "a request id was dropped from a full table",
+            "the id of a forwarded write was dropped",
+            "a part of a logged batch was forgotten",
+            "a request id was too old to lead its write",
+            "a replica could not confirm that an old write was new",
+            "a late write was applied after no replica reported it",
+            "a retry needed every replica because its key was full of markers",
+        ],
+    );
+}
+
 /// Runs a regression scenario with a few seeds, until it has reached these coverage points.
 fn assert_reaches(name: &str, points: &[&str]) {
     let path = format!("{}/simulations/regressions/{name}.toml", env!("CARGO_MANIFEST_DIR"));

@@ -38,8 +38,7 @@ pub(crate) fn check(cx: &Context<'_>, partition: PartitionId, id: RequestId) -> 
     if !is_too_old(cx, partition, id) {
         return Ok(());
     }
-    sometimes!("a client's request id was too old to lead its write", id.is_given());
-    sometimes!("a node's request id was too old to lead its write", !id.is_given());
+    sometimes!("a request id was too old to lead its write");
     Err(unknown(id))
 }
 

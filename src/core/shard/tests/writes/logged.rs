@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::api::{BatchKind, Fault, Item, Op, Reply, Request, RequestId, WriteContext};
+use crate::api::{Attempt, BatchKind, Fault, Item, Op, Reply, Request, RequestId, WriteContext};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 use crate::shard::replica::Table;
@@ -76,6 +76,26 @@ fn a_batch_over_several_groups_is_written_and_its_log_goes_away() {
         world.heal();
         world.check_converged(&keys());
     }
+}
+
+#[test]
+fn the_log_of_a_first_attempt_is_not_replayed_after_a_retry_has_completed_the_batch() {
+    let mut world = world(1, 1);
+    let id = RequestId::of_time(world.now.unix_ms, 1);
+    let first = Request { request_id: Some(id), ..batch(1) };
+    let holder = world.place(&BatchLog::key(id)).1[0];
+    let (other, others) = ((holder + 1) % NODES, (0..NODES).filter(|&node| node != holder));
+    world.cut.extend(others.map(|node| (node.min(holder), node.max(holder))));
+    world.call(holder, first.clone());
+    assert_eq!(logs(&world), 1);
+    world.publish();
+    assert_eq!(world.call(other, Request { attempt: Attempt::Again, ..first }), written());
+    wait_s(&mut world, 1);
+    assert!(world.sent.contains_key("forward"));
+    world.sent.clear();
+    world.heal();
+    wait_s(&mut world, 30);
+    assert_eq!((logs(&world), world.sent.get("forward")), (0, None));
 }
 
 #[test]

@@ -93,6 +93,18 @@ fn a_replica_that_has_missed_a_retry_and_its_successor_does_not_apply_the_first_
 }
 
 #[test]
+fn a_late_write_is_dated_before_the_replicas_confirmed_that_it_is_new() {
+    let mut world = three_nodes();
+    let late = dated(&world, 1, set("late"));
+    pass(&mut world, 5_000);
+    world.faults.delay_us = 20_000;
+    let asked_ms = world.now.unix_ms;
+    written(world.call(0, late));
+    let held = world.table(0, &key()).holds(&key());
+    assert!(held.entries[0].hlc.unix_ms() <= asked_ms + 1);
+}
+
+#[test]
 fn a_log_does_not_run_a_first_attempt_after_it_has_dropped_the_result_of_the_retry() {
     bounds::with(SHORT_MEMORY, || {
         let mut world = three_nodes();
