@@ -375,9 +375,9 @@ mod tests {
     #[test]
     fn the_shards_stop_following_the_clock_of_a_member_that_has_gone() {
         let mut clocks = Clocks::new(Mono(0));
-        clocks.update_range(&[-900_000]);
+        clocks.update_range(&[-900_000], None);
         assert_eq!(clocks.take_range().unwrap().median, MedianClock::of(&[-900_000]));
-        clocks.update_range(&[]);
+        clocks.update_range(&[], None);
         assert_eq!(clocks.take_range().unwrap().median, MedianClock::default());
     }
 
@@ -398,7 +398,7 @@ mod tests {
         let mut clocks = Clocks::new(Mono(0));
         let mut round = |fastest_us, slowest_ms| {
             clocks.fastest_us = fastest_us;
-            clocks.update_range(&[slowest_ms]);
+            clocks.update_range(&[slowest_ms], None);
             clocks.take_range().and_then(|range| range.slowest_ms)
         };
         assert_eq!(round(Some(0), -900_000), Some(-900_000));

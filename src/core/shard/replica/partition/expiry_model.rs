@@ -167,7 +167,9 @@ impl Cluster {
         let payload = Bytes::copy_from_slice(&value.to_le_bytes());
         let mut write = Write::new(key(), Some(payload), Expiry::Never, Hlc(value.into()));
         (write.overwrite, write.keeps_losers) = (Overwrite::AllValues, self.model.keeps_siblings);
-        if let Set(at_ms @ ..NEVER) | Sibling(at_ms @ ..NEVER) | Expire(at_ms @ ..NEVER) = step {
+        if let Set(at_ms) | Sibling(at_ms) | Expire(at_ms) = step
+            && at_ms != NEVER
+        {
             write.expiry = Expiry::At(at_ms);
         }
         match step {
