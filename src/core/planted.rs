@@ -444,6 +444,8 @@ bugs! {
     StalledReplicaLeads = "stalled-replica-leads",
     /// A node reports that it is settled before it has caught up with its logs. V4.
     SettledWhileBehind = "settled-while-behind",
+    /// A node says that it has caught up although a member has a newer layout. V4.
+    SettledInOldLayout = "settled-in-old-layout",
     /// A full replica refuses to catch up with a log that has no majority without it. Expected
     /// replies.
     FullReplicaStaysBehind = "full-replica-stays-behind",

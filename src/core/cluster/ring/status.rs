@@ -8,6 +8,7 @@ use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutAdviceExt, LayoutExt, LayoutRingExt, LayoutSitesExt, RoleExt};
 use crate::ordering::OrderBy;
+use crate::planted::{ExtraBug, planted};
 
 /// How long a member may take to report on a new phase before it is named, in milliseconds.
 const CONFIRM_MS: u64 = 10_000;
@@ -48,9 +49,19 @@ impl RingView<'_> {
             waits_for: self.waits_for(layout),
             shortages: self.running_shortages(layout),
             members,
-            is_settled: is_whole && !layout.is_changing(),
+            is_settled: is_whole && !self.is_outdated(layout) && !layout.is_changing(),
             sites: self.site_statuses(layout),
             not_serving,
+        })
+    }
+
+    /// Whether a member has a newer layout, in which this node may have more to catch up on.
+    fn is_outdated(&self, layout: &Layout) -> bool {
+        if planted(ExtraBug::SettledInOldLayout) {
+            return false;
+        }
+        self.cx.links.iter().any(|(node, peer)| {
+            layout.roles.contains_key(&node) && peer.hello.layout_epoch > layout.epoch
         })
     }
 
