@@ -66,7 +66,22 @@ EXCUSE_CEILINGS = {
     "health missed a bad link, or a slow or damaged node": 4,
 }
 # The coverage points that show a bound of src/core/bounds.rs being crossed.
+# simulations/main.rs demands the others of single scenarios.
 CROSSED_BOUNDS = [
+    "a node that no member had answered went on alone",
+    "a peer's position waited to be stored",
+    "a write met a replica that had been without its locks for long",
+    "a node skipped layouts that no member had kept",
+    "a request id expired",
+    "a request id was dropped from a full table",
+    "the id of a forwarded write was dropped",
+    "a part of a logged batch was forgotten",
+    "a hint dropped its oldest writes",
+    "a log dropped a stored result",
+    "a client's request id was too old to lead its write",
+    "a retry needed every replica because its key was full of markers",
+    "a losing sibling was dropped at the limit",
+    "an unused permit expired",
 ]
 
 

@@ -35,8 +35,11 @@ impl History {
                 let at_us = self.events.get(&(home, dot)).map_or(0, |event| event.at_us);
                 Cause::new("concurrent writes", at_us..=self.now_us)
             };
-            let loser = facts.first_loser.filter(|&(at_ms, _)| at_ms <= self.highest_unix_ms);
-            excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(_, dot)| cause(dot)));
+            // A loser that some write has replaced anyway needs no excuse.
+            let loser = facts.loser_expiries_ms.iter().find(|&(dot, &at_ms)| {
+                at_ms <= self.highest_unix_ms && !facts.replaced.contains(dot)
+            });
+            excuses.grant(EXPIRED_LOSER, Some(key), loser.map(|(&dot, _)| cause(dot)));
             let overtaken = facts.entries.values().find(|it| self.was_overtaken(home, facts, it));
             excuses.grant(OVERTAKEN, Some(key), overtaken.map(|entry| cause(entry.dot)));
         }

@@ -64,8 +64,8 @@ impl History {
             .collect();
         for (dot, at_ms) in losers {
             if let Some(facts) = self.keys.get_mut(key) {
-                let first = facts.first_loser.get_or_insert((at_ms, dot));
-                *first = (at_ms, dot).min(*first);
+                let first_ms = facts.loser_expiries_ms.entry(dot).or_insert(at_ms);
+                *first_ms = at_ms.min(*first_ms);
             }
             if at_ms <= self.unix_ms {
                 self.end((home, dot));

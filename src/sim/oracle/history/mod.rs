@@ -176,8 +176,8 @@ struct Facts {
     notes: VersionVector,
     /// Whether the key has reached the limit on retry markers.
     was_crowded: bool,
-    /// The loser that expires first with its winner, after that time.
-    first_loser: Option<(u64, Dot)>,
+    /// When each loser expires with its winner.
+    loser_expiries_ms: BTreeMap<Dot, u64>,
     /// Events that have expired by some node's clock.
     over: Dots,
     /// Requests that a coordinator turned into a delete, with the most advanced clock at that time.
