@@ -228,7 +228,7 @@ class ContinuousBackup(Case):
         flags, tokens = self.tokens()
         (node,) = self.form([self.node("guarded", *SMALL, *flags)], flags)
         self.addCleanup(node.kill)
-        accepted, own = flags[1], self.folder / "token"
+        accepted, own = flags[1], self.folder / "own.token"
         own.write_text(tokens["read"])
         command = [PEERAGE, "backup", "follow", self.directory, "--addr", node.addr, "-o", "jsonl"]
         command += ["--interval", "100ms", "--token-file", own]
