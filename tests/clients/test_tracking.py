@@ -153,7 +153,7 @@ class OneShard(Connections):
             "WATCH w | SET w 1 | MULTI | DEL aborted | EXEC",
             "MULTI | DEL discarded | DISCARD | MULTI | DEL refused | NOPE | EXEC",
             f"MULTI | GET w | EXEC | MULTI | INFO cpu | {script} 1 q | DEL q | EXEC",
-            "EVAL redis.call('del','undeclared') 0 | EVAL redis.call('time') 0",
+            "EVAL \"redis.call('del', 'undeclared')\" 0 | EVAL \"redis.call('time')\" 0",
             "EVAL \"return redis.call('publish', '(trace)', 'x') + 1\" 1 w",
             *(f"{script} 1 s{number} | GET s{number}" for number in range(8)),
             *(f"{script} 1 {{run}}{number} | INCR {{run}}" for number in range(4)),

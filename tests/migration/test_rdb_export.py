@@ -27,7 +27,8 @@ HANDSHAKE = "REPLCONF capa eof rdb-only 1"
 #: Top levels that define `f`, a function for 7. Every server runs only the first two as they are.
 TOP_LEVELS = [
     "local function f() return tonumber(cjson.encode(7)) end",
-    "redis.log(redis.LOG_DEBUG, ('redis'):upper()) local function f() return 7 end",
+    "local n = redis.LOG_NOTICE + ('redis'):len() local function f() return n end",
+    "redis.log(redis.LOG_DEBUG, 'loading') local function f() return 7 end",
     "local decode = cjson.decode local function f() return decode('7') end",
     "local n = select('#', ...) for _ in pairs{1} do n = n + 7 end local function f() return n end",
     "local call = redis.call local function f() return #call('ping').ok + 3 end",
@@ -239,7 +240,8 @@ class RoundTrip(Exports):
                 client.call("FUNCTION", "LOAD", source)
         file, said = self.export(node, code=1)
         self.assertIn("left out the library crowded", said)
-        self.assertIn("library crowded", self.fetch(node, code=1)[1])
+        self.fetch(node, code=1)
+        node.wait_log("could not load the library crowded")
         with self.redis(file) as redis:
             self.assertEqual(redis.call("FCALL", "seven", 0), 7)
 

@@ -14,6 +14,7 @@ use crate::redis::eval::{Environment, Keyspace};
 use crate::redis::transaction::Builder;
 
 /// Leaves the globals that the top level has in every Redis, except for the version, which differs.
+/// `redis.log` goes too, because Valkey 9.1 crashes if a library calls it during loading.
 const RESTRICTION: &str = "do
   local G, full, error, next, setmetatable = _G, redis, error, next, setmetatable
   local function only(fields)
@@ -22,7 +23,7 @@ const RESTRICTION: &str = "do
   end
   for name in next, G do G[name] = nil end
   setmetatable(G, only{redis = setmetatable({}, only{
-    register_function = full.register_function, log = full.log,
+    register_function = full.register_function,
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   })})
 end; ";
