@@ -20,7 +20,7 @@ impl Write {
             self.origin = None;
         }
         let is_replaced = |entry: &&Entry| {
-            entry.fingerprint() == renewed.fingerprint()
+            entry.fingerprint() == renewed.fingerprint() && entry.payload == renewed.payload
                 || !self.keeps_losers && entry.hlc <= renewed.hlc
         };
         let replaced = stored.entries.iter().filter(is_replaced).map(|entry| entry.dot);
