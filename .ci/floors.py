@@ -21,6 +21,8 @@ REFUSED_SHARE = 0.08
 # So many transactions across partitions must succeed for each seed, and this share of them.
 SPANNING_PER_SEED = 3
 SPANNING_SHARE = 0.4
+# So many requests from the whole command table must succeed for each seed.
+DRAWN_PER_SEED = 15
 # The ceilings count runs out of so many.
 CEILING_SEEDS = 200
 # The most runs that may use each kind of excuse. A kind that is not listed fails.
@@ -122,6 +124,9 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
     )
     if succeeded < max(SPANNING_PER_SEED * summary["seeds"], SPANNING_SHARE * (succeeded + failed)):
         found.append(f"only {succeeded} transactions across partitions succeeded; {failed} failed")
+    drawn = summary["account"]["verdicts"].get("CT1 a drawn request succeeded", 0)
+    if drawn < DRAWN_PER_SEED * summary["seeds"]:
+        found.append(f"only {drawn} requests from the whole command table succeeded")
     return found
 
 

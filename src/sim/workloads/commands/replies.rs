@@ -5,8 +5,8 @@ use peerage_core::redis::serial::LONG_TTL_S;
 use crate::clients::resp::replies::Reply;
 use crate::machines::clock::UNIX_MS_START;
 
-/// The errors that a fault may cause contain one of these. Any other error must also occur in the
-/// serial run.
+/// The refusals and unknown outcomes that are allowed contain one of these. Any other error must
+/// also occur in the serial run.
 const FAILURES: &[&str] = &[
     "UNKNOWN",
     "UNAVAILABLE",
@@ -18,7 +18,8 @@ const FAILURES: &[&str] = &[
     "the disk is full",
     "is corrupt",
     "sibling limit",
-    "request id",
+    "a request id on a blocking command",
+    "this attempt was not applied",
     "the request timed out",
     "no such bucket",
 ];
