@@ -94,7 +94,9 @@ pub(crate) fn coordinate(
     if let Asked::Unordered(found) = &asked {
         admitted.seen = local_delete::seen(found, cx.now.unix_ms);
     }
-    let (question, found) = consult(cx, &admitted, request, asked)?;
+    // Such a delete was checked before it waited for the log, and removes only what it found then.
+    let was_checked = matches!(asked, Asked::Unordered(_));
+    let (mut question, found) = consult(cx, &admitted, request, asked)?;
     let has_read = found.is_some();
     let goes_to_log = |cx: &mut Context<'_>, found: &Object| {
         matches!(request.op, Op::Delete { .. })
@@ -110,7 +112,10 @@ pub(crate) fn coordinate(
     let Some(held) = load(cx, &admitted, request, found)? else {
         return Ok(Admission::Blocked);
     };
-    match check_age(cx, &admitted, request, &held.object, question)? {
+    if !was_checked {
+        question = check_age(cx, &admitted, request, &held.object, question)?;
+    }
+    match question {
         Consult::EarlierAttempts => {
             return Ok(late_writes::check_other_replicas(cx, origin, place, request));
         }
