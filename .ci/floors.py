@@ -80,7 +80,7 @@ CROSSED_BOUNDS = [
     "a part of a logged batch was forgotten",
     "a hint dropped its oldest writes",
     "a log dropped a stored result",
-    "a client's request id was too old to lead its write",
+    "a request id was too old to lead its write",
     "a retry needed every replica because its key was full of markers",
     "a losing sibling was dropped at the limit",
     "an unused permit expired",

@@ -28,7 +28,7 @@ use crate::shard::replication::batch::locks::Address;
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::content_check::compare;
 use crate::shard::replication::convergent::chunks::serving;
-use crate::shard::replication::dedup::outcome;
+use crate::shard::replication::dedup::{old_ids, outcome};
 use crate::shard::replication::read::count;
 use crate::shard::replication::ring::fence;
 use crate::shard::replication::{
@@ -475,17 +475,7 @@ impl Features {
         if was_checking_rollback && !is_checking_rollback {
             self.anti_entropy.reset_equality();
         }
-        if is_lost || is_new_ring || before.is_none() {
-            for owned in cx.partitions.iter().filter(|owned| owned.is_rebuilding()) {
-                cx.requests.forgotten.on_copy(owned.id(), cx.now.mono);
-            }
-        }
-        let newest = cx.requests.recover(cx.now);
-        cx.clocks.hybrid.observe(newest, cx.now);
-        if is_lost {
-            let latest = cx.clocks.hybrid.tick(cx.now);
-            cx.requests.mark_gaps(cx.now, latest);
-        }
+        old_ids::note_gaps(cx, is_lost, is_new_ring || before.is_none());
         if let Some(layout) = view.layout.as_deref().filter(|_| is_new_ring) {
             cx.requests.may_lack_until(layout.ring_changed_unix_ms());
             self.ring.on_new_epoch(cx);

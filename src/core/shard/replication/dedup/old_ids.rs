@@ -18,6 +18,21 @@ use crate::time::Now;
 const DETAIL: &str = "this attempt was not applied, but its request id is too old to rule out an \
     earlier one (if the id is new, the client's clock is behind)";
 
+/// Tells the table of request ids what it may lack after a start, a loss of data or a ring change.
+pub(crate) fn note_gaps(cx: &mut Context<'_>, is_lost: bool, is_new_ring: bool) {
+    if is_lost || is_new_ring {
+        for owned in cx.partitions.iter().filter(|owned| owned.is_rebuilding()) {
+            cx.requests.forgotten.on_copy(owned.id(), cx.now.mono);
+        }
+    }
+    let newest = cx.requests.recover(cx.now);
+    cx.clocks.hybrid.observe(newest, cx.now);
+    if is_lost {
+        let latest = cx.clocks.hybrid.tick(cx.now);
+        cx.requests.mark_gaps(cx.now, latest);
+    }
+}
+
 /// Whether this replica may have applied a write under an id that it does not know.
 pub(crate) fn is_too_old(cx: &Context<'_>, partition: PartitionId, id: RequestId) -> bool {
     if planted(ExtraBug::ForgottenIdIsNew) {
