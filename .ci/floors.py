@@ -41,7 +41,7 @@ EXCUSE_CEILINGS = {
     "below feature level 4 the reset of a counter is inexact": 4,
     "damaged disks forgot what a write had replaced": 4,
     "during a fault, a delete at one missed a transaction": 4,
-    "every replica reported corruption of unknown keys": 4,
+    "every copy was corrupt, and a node reported unknown losses": 4,
     # Anomalies.
     "a batch was replayed after its part was forgotten": 4,
     "a cache had the newest value, and a later read missed it": 4,

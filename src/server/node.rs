@@ -742,7 +742,7 @@ fn check_unnamed_loss(
         WARN,
         node = name,
         "the log has lost unknown records, so this node bootstraps no cluster and is rebuilt from \
-         the other replicas. A key that has no other replica may be stale or missing"
+         the other replicas. A key without an intact copy there may be stale or missing"
     );
     cluster
         .on_unnamed_loss(recovered.damage.fingerprint())

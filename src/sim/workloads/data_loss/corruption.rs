@@ -5,8 +5,9 @@
 //! and a read may fail, but a read that succeeds is right. While all nodes run, a key that has an
 //! intact copy becomes readable again.
 //!
-//! A sector or a file can take a record together with the Commit that names it. If that happens to
-//! every replica, nothing shows which keys are affected, and the nodes must have reported so.
+//! A sector or a file can take a record together with the Commit that names it. That replica cannot
+//! tell which of its keys are stale, and must report so. If no other copy is intact either, the
+//! replicas settle on what is left, because a partition cannot be rebuilt around a corrupt record.
 
 use peerage_core::hash::Key;
 use peerage_core::shard::ACCEPTOR_BUCKET;
@@ -23,7 +24,7 @@ use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 
-const UNNAMED: Reason = Reason::loss("every replica reported corruption of unknown keys");
+const UNNAMED: Reason = Reason::loss("every copy was corrupt, and a node reported unknown losses");
 /// Time for a layout to be decided, or for an idle log to prove its last group durable.
 const REST_US: u64 = 600_000;
 
@@ -59,8 +60,9 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
         }
         let register = &registers.all[index];
         for found in found.into_iter().filter(|&found| found != register.value) {
-            let has_reported = |it: &Place| victims.contains(it) && world.hosts[*it].lost_unnamed;
-            let cause = (found < register.value && replicas.iter().all(has_reported))
+            let is_reported = replicas.iter().all(|it| victims.contains(it))
+                && replicas.iter().any(|&it| world.hosts[it].lost_unnamed);
+            let cause = (found < register.value && is_reported)
                 .then(|| Cause::new("corruption", struck_us..=world.env.now_us).at(replicas[0]));
             if !world.env.books.excuse(UNNAMED, &register.key(), cause) {
                 return Err(register.mismatch(found));
