@@ -140,7 +140,7 @@ impl Run {
         // A write that reads first chooses the replica for that by itself.
         let of_plain = |lane: usize| {
             let mut own = self.waiting.iter().filter(|message| message.0 == lane);
-            let read = own.find(|message| matches!(message.3, Message::Read { .. }));
+            let read = own.find(|message| matches!(message.3, Message::Settled(_)));
             step(lane, self.sent[lane].1).or_else(|| step(lane, read?.2))
         };
         plain.into_iter().filter_map(of_plain).chain(of_log).collect()
