@@ -62,6 +62,7 @@ class RestoredDisk(unittest.TestCase):
             wait_for("the stop", lambda: restored.process.poll() == 1)
             self.assertIn("partitions at risk: 0-3", restored.log())
             restored.start()
+            restored.wait_ready()
             for node in (restored, other):
                 wait_for("the metric", lambda node=node: node.metrics().get(METRIC) == 4)
                 self.assertIn("a rollback of n1", node.ask("STATUS")["notes"][0])

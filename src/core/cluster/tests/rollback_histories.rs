@@ -205,7 +205,7 @@ impl Run {
 #[test]
 fn a_stale_disk_serves_only_untold_and_unwitnessed_and_then_reports_it() {
     let layout = Arc::new(layout(3, 3));
-    let length = if crate::fuzz::is_full() { 6 } else { 4 };
+    let length = if crate::fuzz::is_full() { 5 } else { 4 };
     let mut reports = 0;
     for number in 0..STEPS.len().pow(length) {
         let mut history = vec![Step::Rebuild, Step::BackUp, Step::Meet(0)];

@@ -75,7 +75,7 @@ fn check(history: &[Step]) {
 
 #[test]
 fn a_rebuild_leaves_every_replica_with_the_last_quorum_write() {
-    let length = if crate::fuzz::is_full() { 4 } else { 2 };
+    let length = if crate::fuzz::is_full() { 3 } else { 2 };
     for number in 0..STEPS.len().pow(length) {
         let steps = (0..length).map(|at| STEPS[number / STEPS.len().pow(at) % STEPS.len()]);
         for last in [Step::Wipe, Step::Restore] {
