@@ -126,6 +126,32 @@ fn scenarios_cross_the_bounds_of_retries() {
     );
 }
 
+#[test]
+fn scenarios_cross_the_bounds_of_restored_cloned_and_lost_disks() {
+    assert_reaches(
+        "a_restored_flag_outlives_its_start",
+        &[
+            "the rollback check timed out",
+            "a peer's position waited to be stored",
+            "a restored node rebuilt although no member had revealed its loss",
+            "a write met a replica that had been without its locks for long",
+            "a restored node completed its recovery",
+        ],
+    );
+    assert_reaches(
+        "a_clone_behind_a_partition",
+        &["a node learned that a member had admitted its clone"],
+    );
+    assert_reaches(
+        "a_lone_start_misses_forgotten_layouts",
+        &[
+            "a node that no member had answered went on alone",
+            "a node skipped layouts that no member had kept",
+        ],
+    );
+    assert_reaches("two_survivors_compare_their_pages", &["a log waited for a silent survivor"]);
+}
+
 /// Runs a regression scenario with a few seeds, until it has reached these coverage points.
 fn assert_reaches(name: &str, points: &[&str]) {
     let path = format!("{}/simulations/regressions/{name}.toml", env!("CARGO_MANIFEST_DIR"));

@@ -26,10 +26,10 @@ const READ_IDS: [&str; 4] = ["B1", "Q1", "Q2", "S1"];
 /// The invariants of requests that act on a stale read. Their violations show later.
 const ORDER_IDS: [&str; 7] = ["A1", "D2", "D5", "K1", "L1", "O2", "T2"];
 /// The invariants that show a fork: one dot for two writes.
-const FORK_IDS: [&str; 3] = ["D3", "L2", "W3"];
+const FORK_IDS: [&str; 4] = ["C3", "D3", "L2", "W3"];
 /// The invariants that fail for good, like those of reads, only where a log has forked or a clone
 /// has taken its writes with it.
-const DATA_IDS: [&str; 5] = ["C3", "D1", "D4", "H1", "T1"];
+const DATA_IDS: [&str; 4] = ["D1", "D4", "H1", "T1"];
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rollbacks(Vec<Rollback>);
