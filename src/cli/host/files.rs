@@ -18,6 +18,7 @@ impl Files for SystemFiles {
     fn open(&self, path: &Path, access: Access) -> io::Result<File> {
         let file = match access {
             Access::Read => fs::File::open(path),
+            Access::Overwrite => OpenOptions::new().write(true).open(path),
             Access::Write => fs::File::create(path),
             Access::Private => private().create(true).truncate(true).open(path),
             Access::Exclusive => create_locked(path),

@@ -41,10 +41,11 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn copy_permissions(&self, from: &Path, to: &Path) -> io::Result<()>;
 }
 
-/// How a file is opened. All ways but `Read` create the file or empty it.
+/// How a file is opened. All ways but the first two create the file or empty it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
+    Overwrite,
     Write,
     /// Only its owner can read a new file.
     Private,

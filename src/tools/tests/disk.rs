@@ -166,7 +166,9 @@ impl Files for Disk {
     fn open(&self, path: &Path, access: Access) -> io::Result<File> {
         let found = self.state().names.get(path).map(|&inode| self.file(inode));
         match found {
-            _ if access == Access::Read => found.ok_or(io::ErrorKind::NotFound.into()),
+            _ if matches!(access, Access::Read | Access::Overwrite) => {
+                found.ok_or(io::ErrorKind::NotFound.into())
+            }
             Some(file) => file.truncate(0).map(|()| file),
             None => self.create(Some(path)),
         }

@@ -15,10 +15,6 @@ use crate::tools::failure::Failure;
 use crate::tools::host::Host;
 use crate::tools::text::{counted, utc};
 
-/// Begins the name of a file that has the number of the oldest point while the disk has no room for
-/// a new state.
-pub(crate) const MARKER: &str = "oldest-";
-
 #[derive(Debug)]
 pub(crate) struct Listing {
     folder: PathBuf,
@@ -28,7 +24,6 @@ pub(crate) struct Listing {
     pub(crate) expired: Vec<Point>,
     /// The number at which the retention begins.
     pub(crate) oldest: u64,
-    pub(crate) markers: Vec<u64>,
     /// The last point that the state names. A restore can do without the state.
     announced: u64,
 }
@@ -67,13 +62,12 @@ impl Listing {
         let cannot = |error: io::Error| {
             Failure::Failed(format!("cannot read {}: {error}", folder.display()))
         };
-        let (mut expired, mut markers): (Vec<Point>, Vec<u64>) = Default::default();
+        let mut expired: Vec<Point> = Vec::new();
         for name in host.files.list(folder).map_err(cannot)? {
             expired.extend(Point::parse(&name));
-            markers.extend(name.strip_prefix(MARKER).and_then(|rest| rest.parse::<u64>().ok()));
         }
         expired.sort_unstable();
-        let named = state.as_ref().map(|state| state.oldest).max(markers.iter().copied().max());
+        let named = state.as_ref().map(|state| state.oldest);
         let oldest = match (named, &expired[..]) {
             (Some(oldest), [.., last]) if oldest > last.number => {
                 expired.iter().rfind(|point| point.is_full).map_or(oldest, |full| full.number)
@@ -83,7 +77,7 @@ impl Listing {
         };
         let points = expired.split_off(expired.partition_point(|point| point.number < oldest));
         let announced = state.map_or(0, |state| state.newest);
-        Ok(Self { folder: folder.into(), points, expired, oldest, markers, announced })
+        Ok(Self { folder: folder.into(), points, expired, oldest, announced })
     }
 
     /// The number of the last point that is here.

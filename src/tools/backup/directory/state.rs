@@ -39,10 +39,14 @@ impl State {
         serde_json::from_slice(&payload).ok()
     }
 
+    /// The size does not depend on `oldest`, so a full disk can change that in place.
     pub(crate) fn write(&self, file: &File) -> io::Result<()> {
-        let mut frames = FrameWriter::new(file)?;
-        frames.write(Kind::Continuous, &serde_json::to_vec(self)?)?;
+        let padding = " ".repeat(u64::MAX.to_string().len() - self.oldest.to_string().len());
+        let mut bytes = Vec::new();
+        let mut frames = FrameWriter::new(&mut bytes)?;
+        frames.write(Kind::Continuous, (serde_json::to_string(self)? + &padding).as_bytes())?;
         frames.finish()?;
+        file.write_all_at(&bytes, 0)?;
         file.sync()
     }
 }

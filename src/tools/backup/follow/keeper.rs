@@ -6,10 +6,11 @@
 //! After a failed write the memory is ahead of the files, so the directory must be opened again.
 
 use std::io;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 use std::path::Path;
 
 use super::recorder::Chain;
-use crate::tools::backup::directory::listing::{Listing, MARKER, Point};
+use crate::tools::backup::directory::listing::{Listing, Point};
 use crate::tools::backup::directory::records::{Op, read_chain};
 use crate::tools::backup::directory::state::{NEXT_STATE, STATE, State};
 use crate::tools::backup::output::cannot_write;
@@ -80,13 +81,11 @@ impl<'a> Keeper<'a> {
                 Err(why) => self.warn(&format!("{why}; the older backups are kept")),
             }
         }
-        // The newest go first, so that a copy that is being made gets a chain without a gap.
-        for expired in self.listing.expired.iter().rev() {
-            self.remove(&expired.name());
-        }
-        for number in &self.listing.markers {
-            // A marker has the bytes of the point that it was made from, until this empties it.
-            self.create(&format!("{MARKER}{number}")).map_err(cannot_write)?;
+        if !self.listing.expired.is_empty() {
+            // An interrupted run may have changed the state without a sync.
+            let state = host.files.open(&folder.join(STATE), Access::Read);
+            state.and_then(|file| file.sync()).map_err(cannot_write)?;
+            self.remove_points(&self.listing.expired);
         }
         Ok(())
     }
@@ -115,9 +114,6 @@ impl<'a> Keeper<'a> {
             .and_then(|()| self.rename(NEXT_POINT, &point.name()))
             .and_then(|()| self.rename(NEXT_STATE, STATE))
             .map_err(cannot_write)?;
-        for number in &self.listing.markers {
-            self.remove(&format!("{MARKER}{number}"));
-        }
         self.listing = Listing::read(self.host, self.folder)?;
         self.chain = Some((draft.chain, point));
         Ok(())
@@ -166,13 +162,28 @@ impl<'a> Keeper<'a> {
     /// Records that the earlier points are not missing, but deleted.
     fn begin_retention_at(&mut self, number: u64) -> io::Result<()> {
         self.state.oldest = number;
-        let written = self.create(NEXT_STATE).and_then(|file| self.state.write(&file));
-        let last_expired = self.listing.points.iter().rfind(|point| point.number < number);
-        match (written, last_expired) {
-            (Ok(()), _) => self.rename(NEXT_STATE, STATE),
-            (Err(error), None) => Err(error),
-            // A full disk still allows a rename.
-            (Err(_), Some(point)) => self.rename(&point.name(), &format!("{MARKER}{number}")),
+        let replace = || {
+            self.state.write(&self.create(NEXT_STATE)?)?;
+            self.rename(NEXT_STATE, STATE)
+        };
+        match replace() {
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {}
+            replaced => return replaced,
+        }
+        // A power loss may tear this write, which costs only another full backup.
+        let state = self.host.files.open(&self.folder.join(STATE), Access::Overwrite);
+        state.and_then(|file| self.state.write(&file)).or_else(|_| {
+            // Some file systems need room even for that. `verify` misses the points meanwhile.
+            let points = &self.listing.points;
+            self.remove_points(&points[..points.partition_point(|point| point.number < number)]);
+            replace()
+        })
+    }
+
+    /// The newest go first, so that a copy that is being made gets a chain without a gap.
+    fn remove_points(&self, points: &[Point]) {
+        for point in points.iter().rev() {
+            self.remove(&point.name());
         }
     }
 

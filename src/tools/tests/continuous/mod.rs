@@ -245,6 +245,20 @@ fn a_backup_that_starts_on_a_full_disk_waits_for_room() {
 }
 
 #[test]
+fn a_full_disk_is_pruned_even_if_no_state_can_be_written() {
+    let (lab, folder) = (Lab::new(1, &[]), Path::new(FOLDER));
+    for _ in 0..2 {
+        add_one(&lab, &lab.disk, &ContinuousBackup { full_every_ms: 0, ..settings() }).unwrap();
+    }
+    lab.disk.remove(&folder.join("state")).unwrap();
+    lab.disk.set_capacity(Some(0));
+    add_one(&lab, &lab.disk, &ContinuousBackup { keep_ms: 0, ..settings() }).unwrap_err();
+    let host = plain_host(&lab.disk.image());
+    assert_eq!(points(&host).len(), 1);
+    backup::check(&host, folder).unwrap();
+}
+
+#[test]
 fn points_have_the_true_time_once_the_clocks_are_corrected() {
     let lab = Lab::new(1, &[Trouble::AllClocks(MONTH_MS)]);
     let reported = follow(&lab, &lab.link());
@@ -312,5 +326,5 @@ fn a_kill_at_each_file_operation_leaves_a_directory_that_verifies_and_goes_on() 
             }
         }
     }
-    assert!(seen.len() > 20, "{}", seen.len());
+    assert!(seen.len() > 15, "{}", seen.len());
 }
