@@ -50,7 +50,12 @@ impl Cluster {
 
     /// The ring as this node sees it; `None` before it is a member. O(partitions * members).
     pub fn ring_status(&self) -> Option<Status> {
-        self.ring_view().status()
+        let mut status = self.ring_view().status()?;
+        status.is_settled &= !self.ring.awaits_upgraded_reports(&self.cx);
+        if planted(ExtraBug::SettledInOldLayout) {
+            return self.ring_view().status();
+        }
+        Some(status)
     }
 
     fn ring_view(&self) -> RingView<'_> {

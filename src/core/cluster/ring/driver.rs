@@ -8,6 +8,7 @@ use std::mem;
 
 use super::commands::Prepared;
 use super::{CODE_UNDECIDED, Command, Plan, Report, RingView, ShardReport};
+use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::cluster::{Context, Layout, LayoutRingExt, Refusal};
 use crate::time::Mono;
@@ -80,6 +81,11 @@ impl Driver {
     pub(crate) fn on_shard_report(&mut self, report: ShardReport, shards: u16) -> Option<Report> {
         self.shards.insert(report.shard, report);
         (self.shards.len() == usize::from(shards)).then(|| Report::sum(self.shards.values()))?
+    }
+
+    /// Whether some shard has not reported since the upgrade from feature level 1.
+    pub(crate) fn awaits_upgraded_reports(&self, cx: &Context) -> bool {
+        cx.supports(Capability::RingReports) && self.shards.values().any(|shard| shard.is_unchecked)
     }
 
     pub(crate) fn deadline(&self, cx: &Context) -> Option<Mono> {

@@ -89,6 +89,8 @@ pub(crate) enum Obstacle {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardReport {
     pub(crate) shard: u16,
+    /// Whether the shard is at feature level 1, where it does not check that it has caught up.
+    pub(crate) is_unchecked: bool,
     pub(crate) epoch: u32,
     pub(crate) pending: u16,
     pub(crate) obstacle: Obstacle,
