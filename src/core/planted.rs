@@ -330,6 +330,8 @@ bugs! {
     CorruptPromiseForgotten = "corrupt-promise-forgotten",
     /// A node that has lost its layouts to corruption founds a new cluster. P2.
     CorruptNodeBootstraps = "corrupt-node-bootstraps",
+    /// A key that is corrupt on every replica is repaired as absent. W7.
+    LostKeyRepairedAsAbsent = "lost-key-repaired-as-absent",
     /// A batch that is logged because its only leader is silent sends its log to that leader. V5.
     BatchLogAtSickLeader = "batch-log-at-sick-leader",
     /// Recovery skips the votes that share a record. L1.

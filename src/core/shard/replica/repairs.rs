@@ -18,6 +18,9 @@ pub(crate) struct RepairSchedule {
     /// Tokens of corrupt records to repair from the other replicas, with the keys seen at each
     /// token. A record may be too corrupt to reveal its own key.
     pub(crate) corrupt: BTreeMap<Token, BTreeSet<Key>>,
+    /// The corrupt tokens that no replica could supply, and whether a client has since tried to
+    /// overwrite each. Only then is the record given up, so that the next write succeeds.
+    lost: BTreeMap<Token, bool>,
     /// Partitions for which a peer refused to help. They are retried, but do not keep the timer
     /// running.
     pub(crate) refused: BTreeSet<PartitionId>,
@@ -31,7 +34,14 @@ impl RepairSchedule {
     pub(crate) fn new(bytes_per_s: u64) -> Self {
         let (corrupt, refused, rate_limit) =
             (BTreeMap::new(), BTreeSet::new(), RateLimit::new(bytes_per_s));
-        Self { corrupt, refused, next_round: Mono(0), is_awake: false, rate_limit }
+        Self {
+            corrupt,
+            lost: BTreeMap::new(),
+            refused,
+            next_round: Mono(0),
+            is_awake: false,
+            rate_limit,
+        }
     }
 
     /// When the next round is due, if one is needed.
@@ -46,6 +56,23 @@ impl RepairSchedule {
             self.is_awake = true;
             self.next_round = now.plus_ms(ROUND_MS);
         }
+    }
+
+    /// Notes the result of a token's repair, and returns whether that may replace a corrupt record.
+    pub(crate) fn may_replace(&mut self, token: Token, has_source: bool) -> bool {
+        let may = has_source || *self.lost.entry(token).or_default();
+        if may {
+            self.lost.remove(&token);
+        }
+        may
+    }
+
+    /// Notes that a request has met a corrupt record. Returns whether no replica could supply it.
+    pub(crate) fn on_corrupt_key(&mut self, now: Mono, key: &Key, is_overwrite: bool) -> bool {
+        let Some(is_given_up) = self.lost.get_mut(&key.token) else { return false };
+        *is_given_up |= is_overwrite;
+        self.add_corrupt(now, key.token, Some(key));
+        true
     }
 
     /// Schedules the repair of a token whose record is corrupt, and of its key if that is known.

@@ -17,8 +17,7 @@ use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom as _;
 
-use super::registers::{KEYS, Register, Registers};
-use crate::clients::resp::replies::Reply;
+use super::registers::{KEYS, Registers};
 use crate::machines::disk::SECTOR_BYTES;
 use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
@@ -46,10 +45,27 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
     world.run_until(world.env.now_us + REST_US);
     let (struck_us, victims) = (world.env.now_us, corrupt_replicas(world, registers));
     let running = restart(world, &victims)?;
+    for round in 0..2 {
+        // The first reads make the replicas repair what they can.
+        world.run_until(world.env.now_us + round * 2 * REST_US);
+        check_reads(world, registers, &running, (struck_us, &victims))?;
+    }
+    if running.len() == world.hosts.len() {
+        overwrite(world, registers)?;
+    }
+    Ok(())
+}
+
+fn check_reads(
+    world: &mut World,
+    registers: &mut Registers,
+    running: &[Place],
+    (struck_us, victims): (u64, &[Place]),
+) -> Result<(), String> {
     for index in 0..KEYS {
         let (register, mut found) = (&registers.all[index], Vec::new());
         let replicas = register.replicas(world);
-        for &via in running.iter().cycle().skip(index).take(2) {
+        if let Some(&via) = running.iter().cycle().nth(index) {
             match registers.call(world, via, "quorum", &format!("GET {}", register.name)) {
                 Ok(reply) => found.push(reply.number().ok_or_else(|| format!("read {reply:?}"))?),
                 Err(_) => world.env.books.judge("W7 a read was refused"),
@@ -69,23 +85,20 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
             }
         }
     }
-    if running.len() == world.hosts.len() {
-        overwrite(world, registers)?;
-    }
     Ok(())
 }
 
-/// Writes each key once more. That may be refused, but no older value may outlive it.
-fn overwrite(world: &mut World, registers: &Registers) -> Result<(), String> {
-    for Register { name, .. } in &registers.all {
-        if let Err(error) = registers.call(world, 0, "quorum", &format!("SET {name} new")) {
-            if error.contains("corrupt") {
-                world.env.books.judge("W7 a corrupt key could not be overwritten");
-            }
-        } else if let Ok(found) = registers.call(world, 0, "quorum", &format!("GET {name}"))
-            && found != Reply::Text(String::from("new"))
-        {
-            return Err(format!("{name} reads as {found:?} after it was overwritten"));
+/// A corrupt key can be written again, unless its partition cannot be rebuilt.
+fn overwrite(world: &mut World, registers: &mut Registers) -> Result<(), String> {
+    for index in 0..KEYS {
+        if registers.all[index].replicas(world).iter().any(|&it| world.hosts[it].lost_unnamed) {
+            continue;
+        }
+        registers.all[index].is_logged = false;
+        registers.write(world, index, "quorum")?;
+        let found = registers.read(world, index, "quorum")?;
+        if found != registers.all[index].value {
+            return Err(registers.all[index].mismatch(found));
         }
     }
     Ok(())

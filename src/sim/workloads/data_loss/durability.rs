@@ -43,6 +43,7 @@ pub(super) fn run(world: &mut World, registers: &mut Registers) -> Result<(), St
             let replicas = register.replicas(world);
             let may_be_lost = found < register.value
                 && !register.is_logged
+                && !world.env.has_primary()
                 && replicas.iter().filter(|it| unpowered.contains(it)).count() > replicas.len() / 2
                 && (durability == Durability::Os
                     || struck_us < register.acknowledged_us + SYNCED_US);

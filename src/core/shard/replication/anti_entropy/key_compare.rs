@@ -136,6 +136,8 @@ struct Merging {
     seen: BTreeSet<Dot>,
     /// Replicas that have not sent their object yet.
     asked: BTreeSet<usize>,
+    /// Whether some replica was sure of its answer, so that an absent key is really absent.
+    is_certain: bool,
 }
 
 impl AntiEntropy {
@@ -300,6 +302,7 @@ impl KeyCompareOp {
         if !merging.asked.remove(&replica) {
             return Some(self);
         }
+        merging.is_certain |= matches!(answer, ReadAnswer::Object(_));
         let object = match answer {
             ReadAnswer::Object(object) => object,
             // The replica's surviving data, which makes no further causal claim.
@@ -602,7 +605,7 @@ impl KeyCompareOp {
         }
         let asked = (1..self.replicas.len()).collect();
         let (merged, seen) = (Object::default(), BTreeSet::new());
-        self.merging.insert(self.group, Merging { key, merged, seen, asked });
+        self.merging.insert(self.group, Merging { key, merged, seen, asked, is_certain: false });
     }
 
     /// Stores a merged key once every participant has sent its object.
@@ -613,6 +616,13 @@ impl KeyCompareOp {
         };
         let (key, object) = (merging.key.clone(), mem::take(&mut merging.merged));
         self.is_claimed |= !object.entries.is_empty();
+        // No client could overwrite an internal record, so that one is given up at once.
+        let mut has_source =
+            merging.is_certain || !object.entries.is_empty() || key.bucket.is_internal();
+        if planted(ExtraBug::LostKeyRepairedAsAbsent) {
+            has_source = true;
+        }
+        let may_replace = self.only.is_none_or(|token| cx.repairs.may_replace(token, has_source));
         let owned = cx.partitions.owned_mut(self.partition);
         if let Some(comparison) = owned.and_then(|owned| owned.comparison.as_mut()) {
             comparison.expect_copy(&key);
@@ -630,7 +640,7 @@ impl KeyCompareOp {
             partition: self.partition,
             left_ms: TIMEOUT_MS,
             items: vec![ReplicaItem { key, object, dots, stamp: None }],
-            repair: self.has_all_replicas,
+            repair: self.has_all_replicas && may_replace,
             cause: Cause::Comparison,
         };
         cx.send_local(Seq(0), message);

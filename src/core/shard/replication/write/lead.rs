@@ -258,7 +258,9 @@ fn load(
     let replaced = if is_read { None } else { replaced(cx.table, request, &write.seen) };
     let held = match replaced {
         Some(replaced) => Some(Versions { object: replaced, depends_on: Seq(0) }),
-        None => local_versions(cx, write.place, key)?,
+        None => local_versions(cx, write.place, key).inspect_err(|_| {
+            cx.repairs.on_corrupt_key(cx.now.mono, key, value.is_some() || is_deletion);
+        })?,
     };
     let Some(mut held) = held else { return Ok(None) };
     if let Some(found) = found {

@@ -10,7 +10,7 @@ use crate::shard::calls::{COLD_READS_MAX, Fetch};
 use crate::shard::consensus::commands;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::leader::requests::Waiter;
-use crate::shard::protocol::consensus::payload_bytes;
+use crate::shard::protocol::consensus::{Job, payload_bytes};
 
 #[derive(Debug)]
 pub(crate) struct LocalRead {
@@ -73,7 +73,7 @@ impl LocalRead {
                         round.corrupt.insert(key.clone());
                         env.owned().fill_context(key.token, Object::default())
                     }
-                    Fetch::Corrupt => return Err(ReadStop::Corrupt),
+                    Fetch::Corrupt => return Err(on_corrupt(env, (count, &waiter.job), key)),
                     Fetch::Waiting if waiting == COLD_READS_MAX => return Err(ReadStop::Waiting),
                     Fetch::Waiting => {
                         waiting += 1;
@@ -86,6 +86,17 @@ impl LocalRead {
             count += 1;
         }
         if waiting > 0 { Err(ReadStop::Waiting) } else { Ok(count) }
+    }
+}
+
+/// Another leader may have an intact copy of the key, unless a repair has found none.
+#[cold]
+fn on_corrupt(env: &mut Env<'_, '_>, (index, job): (usize, &Job), key: &Key) -> ReadStop {
+    let is_blind = job.task.command().is_some_and(|it| commands::is_blind(it, job.previous));
+    if env.cx.repairs.on_corrupt_key(env.cx.now.mono, key, is_blind) {
+        ReadStop::Refused(index, Fault::Damaged { damaged: 1 })
+    } else {
+        ReadStop::Corrupt
     }
 }
 
