@@ -206,7 +206,7 @@ impl Summary {
         row("refused", self.of_all(self.refused));
         row("outcome unknown", self.of_all(self.unknown));
         row("contended keys", self.of_all(self.contended));
-        row("excused keys", self.excused_share());
+        row("excused keys", self.of_all(self.excused));
         row("messages", self.of_all(self.messages));
         let injected = self.account.faults.values().map(|it| it.injected).sum();
         row("faults", self.of_all(injected));
@@ -282,12 +282,6 @@ impl Summary {
             "took_ms": u64::try_from(self.took.as_millis()).unwrap_or(u64::MAX),
         });
         format!("{object}\n")
-    }
-
-    /// The keys with an excused loss, as a share of the contended keys.
-    fn excused_share(&self) -> String {
-        let parts = self.excused.saturating_mul(10_000) / self.contended.max(1);
-        format!("{} ({}.{:02} % of those)", HumanCount(self.excused), parts / 100, parts % 100)
     }
 
     /// Formats a total with its mean per seed.
