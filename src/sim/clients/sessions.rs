@@ -39,7 +39,10 @@ impl Session {
     /// Updates the session from a reply, and checks reads against it.
     pub(super) fn on_answer(&mut self, io: &mut Io<'_>, kind: &Kind, answer: &Answer) {
         let Some(token) = &answer.session else { return };
-
+        // A late retry carries the token of its first attempt, so its reply lacks all later events.
+        if matches!(kind, Kind::Resend(_)) {
+            return;
+        }
         self.token.clone_from(token);
         match kind {
             Kind::Read { key, siblings, .. } => {
