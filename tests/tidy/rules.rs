@@ -184,6 +184,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "marks",
             "invariants",
             "redis::pubsub",
+            "redis::serial",
             "redis::sha1_hex",
             "redis::tracking",
             "search",

@@ -56,6 +56,8 @@ fn the_layers_of_the_simulator_depend_one_way() {
 fn every_family_of_clients_is_among_the_workloads() {
     let mut files = tree();
     files.retain(|file| file.shipped.contains("impl ClientFamily for"));
+    // Its clients belong to a program outside the simulator.
+    files.retain(|file| file.path != "src/sim/testbed.rs");
     assert!(files.len() > 10, "the scan found {} families", files.len());
     for file in files {
         assert!(file.path.starts_with("src/sim/workloads/"), "{}", file.path);

@@ -39,8 +39,10 @@ impl Planner {
             stand_in.as_ref().map_or(arguments, |it| Arguments::of(it, arguments.bucket));
         // Like a script without keys, it keeps its place among all commands of the connection.
         let mut single = self.transaction_of(command, arguments)?;
-        if session.audience.port == Some(Port::RedisCluster) {
-            single.statements[0].script = Some(functions::IDEMPOTENT);
+        if session.audience.port == Some(Port::RedisCluster)
+            && let Some(statement) = single.statements.first_mut()
+        {
+            statement.script = Some(functions::IDEMPOTENT);
         }
         let transaction = Transaction { impact, keys: Vec::new(), has_script: true, ..single };
         let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));

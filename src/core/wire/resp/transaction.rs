@@ -344,7 +344,9 @@ impl Block {
         let mut statements = builder.statements().to_vec();
         for (index, sections) in &self.infos {
             let sections = sections.iter().map(|section| &section[..]);
-            statements[*index] = Statement::new(std::iter::once(&b"INFO"[..]).chain(sections));
+            if let Some(statement) = statements.get_mut(*index) {
+                *statement = Statement::new(std::iter::once(&b"INFO"[..]).chain(sections));
+            }
         }
         statements
     }

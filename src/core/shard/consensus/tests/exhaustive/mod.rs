@@ -86,10 +86,12 @@ fn a_delete_can_uncover_the_loser_of_two_sets() {
     assert!(counterexample(&Plan { writes, routes: &ROUTES[..2], ..PLAN }, |_| {}).is_some());
 }
 
-#[cfg(feature = "planted-bugs")]
 #[test]
 fn the_check_finds_a_broken_rule() {
     use crate::planted::{self, ExtraBug};
+    if !planted::AVAILABLE {
+        return;
+    }
     let is_found = |bug: ExtraBug| {
         let writes = vec![Write::SetWithTtl, Write::Increment];
         let plan = Plan { before: Some(Write::Set), writes, ..PLAN };
