@@ -166,9 +166,9 @@ impl Search<'_> {
         for index in 0..self.best.options.workloads().len() {
             for most in [0, 1] {
                 let mut candidate = self.best.clone();
-                let mut workloads = candidate.options.workloads();
-                let clients = &mut workloads[index].2;
-                **clients = most.min(**clients);
+                let workloads = candidate.options.workloads();
+                let clients = &mut *workloads[index].2;
+                *clients = most.min(*clients);
                 self.attempt_other(candidate);
             }
         }

@@ -449,8 +449,7 @@ impl Client {
         }
         match pending.kind {
             Kind::Read { key, siblings, .. } => {
-                let reader = Read { began_us, reach };
-                self.on_read_answer(io, &key, siblings, reader, answer);
+                self.on_read_answer(io, &key, siblings, Read { began_us, reach }, answer);
             }
             Kind::Write { key, id, is_foreign, .. } => {
                 self.on_written(io, &[id], reach.cluster && answer.is_at_home(), fate);

@@ -15,6 +15,7 @@ pub impl Outcome {
 }
 
 /// Closes the account of a run.
+#[expect(clippy::too_many_lines, reason = "it is one table")]
 pub(crate) fn close(world: &mut World) -> Account {
     world.truth.history.count_races();
     let (env, truth) = (&mut world.env, &world.truth);

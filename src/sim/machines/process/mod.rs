@@ -688,12 +688,9 @@ impl Process {
         {
             return out.push(Effect::Ended(refusal.to_string()));
         }
-        if found.damage.unnamed && cluster.has_lost_vote() {
-            out.push(Effect::LostVote);
-        } else {
-            let (decision, ballot) = cluster.promised();
-            out.push(Effect::Recalled(decision, ballot));
-        }
+        let (decision, ballot) = cluster.promised();
+        let has_lost_vote = found.damage.unnamed && cluster.has_lost_vote();
+        out.push(if has_lost_vote { Effect::LostVote } else { Effect::Recalled(decision, ballot) });
         let clocks = found.shards.iter().flat_map(|shard| shard.clocks.clone()).collect();
         let lanes = (0..).zip(found.shards).map(|(shard, recovered)| {
             let config = ShardConfig {

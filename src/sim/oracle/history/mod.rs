@@ -344,8 +344,7 @@ impl History {
             if let Some(at_most) = at_most {
                 perhaps.extend(at_most);
                 let is_seen = |it| at_most.contains(it) || gone.contains(it) || forged.covers(*it);
-                let unseen = mint.replaced.iter().find(|&dot| !is_seen(dot));
-                if let Some(&unseen) = unseen {
+                if let Some(&unseen) = mint.replaced.iter().find(|&dot| !is_seen(dot)) {
                     // The cap on losing values does not apply to a write with a context.
                     let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
                     self.on_unseen_dropped(&mint, unseen, may_drop);
@@ -362,11 +361,16 @@ impl History {
             facts.deleted.extend(past.iter().chain(&copies).chain(&perhaps));
             facts.named.join(&facts.deleted);
         }
+        self.keep_event(&mint, past, perhaps, copies);
+    }
+
+    fn keep_event(&mut self, mint: &Mint<'_>, past: Dots, perhaps: Dots, copies: Dots) {
+        let &Mint { partition, dot, key, .. } = mint;
         let minted = Minted {
             key: key.clone(),
             value: mint.value.cloned(),
             expiry_ms: mint.expiry_ms,
-            hearsay: self.hearsay_of(&mint, &past),
+            hearsay: self.hearsay_of(mint, &past),
             past,
             perhaps,
             copies,

@@ -52,7 +52,9 @@ fn report(world: &mut World, invariant: &'static str, result: Result<(), String>
 /// Starts the nodes that are down, and waits until all have found each other.
 fn start_all(world: &mut World) -> Result<(), String> {
     let all: Vec<Place> = (0..world.hosts.len()).collect();
-    all.iter().for_each(|&place| world.start(place));
+    for &place in &all {
+        world.start(place);
+    }
     let is_up = world.wait(|world| world.hosts.is_one_cluster(&all));
     is_up.then_some(()).ok_or_else(|| String::from("the cluster does not start again"))
 }

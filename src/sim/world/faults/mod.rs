@@ -73,6 +73,7 @@ impl World {
     }
 
     /// Returns whether the fault has taken effect. One that is only armed is counted when it does.
+    #[expect(clippy::needless_pass_by_value, reason = "callers build the fault in place")]
     pub(crate) fn on_fault(&mut self, fault: Fault) -> bool {
         // Aiming leaves no trace, because a random run learns of the step only when it strikes.
         if let Fault::Node(place, NodeFault::Ring(RingStep::Aim(aim))) = fault {
@@ -92,8 +93,21 @@ impl World {
         self.truth.sample_health(&self.env, &self.hosts);
         self.catch_up = CatchUp::after(&fault, &self.truth, &self.hosts)
             .filter(|_| !self.env.options.log.extras.is_rehearsal);
+        let is_injected = self.apply_fault(fault.clone());
+        self.env.keep_cuts();
+        self.truth.sample_health(&self.env, &self.hosts);
+        self.layouts.sample(&self.hosts, &mut self.truth);
+        self.truth.clocks.observe(fault.word(), &self.hosts, self.env.now_us);
+        if is_injected {
+            self.env.books.faults.push(&fault, self.env.now_us);
+            self.truth.note_damage(&fault, self.env.now_us);
+        }
+        is_injected
+    }
+
+    fn apply_fault(&mut self, fault: Fault) -> bool {
         let mut is_injected = true;
-        match fault.clone() {
+        match fault {
             Fault::Start(place) => self.start(place),
             Fault::Crash(place) => {
                 is_injected = self.hosts[place].process.is_some();
@@ -140,14 +154,6 @@ impl World {
                     client.next_fault = Some(fault);
                 }
             }
-        }
-        self.env.keep_cuts();
-        self.truth.sample_health(&self.env, &self.hosts);
-        self.layouts.sample(&self.hosts, &mut self.truth);
-        self.truth.clocks.observe(fault.word(), &self.hosts, self.env.now_us);
-        if is_injected {
-            self.env.books.faults.push(&fault, self.env.now_us);
-            self.truth.note_damage(&fault, self.env.now_us);
         }
         is_injected
     }
