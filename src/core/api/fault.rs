@@ -181,14 +181,13 @@ pub enum Fault {
          and deletes still work"
     )]
     OutOfMemory,
-    /// Every replica that could answer holds a corrupt record of this key. Restore or rewrite the
-    /// key.
+    /// Replicas of this key are corrupt or rebuilding. If retries fail, restore or rewrite the key.
     #[error(
-        "the record of this key is corrupt on {damaged} of its replicas, and too few others can \
-         serve it"
+        "the record of this key is corrupt or being rebuilt on {damaged} of its replicas, and too \
+         few others can serve it"
     )]
     Damaged {
-        /// Number of replicas with a corrupt record.
+        /// Number of replicas whose record is corrupt or being rebuilt.
         damaged: u8,
     },
     /// One more sibling would exceed the bucket's limit on sibling count or total size. Read the

@@ -288,6 +288,7 @@ fn a_rebuilding_replica_stores_writes_but_counts_for_no_read() {
     for _ in 0..3 {
         let reply = fault(world.call(0, get(&key)));
         assert_eq!(reply.code(), "damaged", "it may not learn from one member what two know");
+        assert!(reply.to_string().contains("being rebuilt"), "{reply}");
         wait(&mut world);
         assert_eq!(world.table(0, &key).log_len(), records, "reads write nothing new");
     }

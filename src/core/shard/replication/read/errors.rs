@@ -45,7 +45,7 @@ impl ReadOp {
     fn problems(&self, view: &ShardView) -> Vec<String> {
         let unusable = self.replicas.iter().filter_map(|call| {
             let why = match call.answer()? {
-                Answer::Unknown(_) => "has a corrupt record",
+                Answer::Unknown(_) => "is rebuilding or has a corrupt record",
                 Answer::Repairing => "did not answer in time",
                 Answer::Object(_) | Answer::Digest(_) | Answer::Repaired => return None,
             };
