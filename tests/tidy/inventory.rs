@@ -34,8 +34,8 @@ fn every_test_outside_cargo_has_a_runner() {
         skip("the simulator's unit tests run only with --workspace");
         skip(&format!(
             "Cargo does not run {scripts} scripts and {python_files} files of Python tests, which \
-             need real clients and tools. `.ci/run` adds them and larger sizes, and \
-             `.ci/run release` adds power loss and a rolling upgrade."
+             need real clients and tools. `.ci/run` adds them and more simulations, and \
+             `.ci/run release` adds larger sizes, power loss and a rolling upgrade."
         ));
     }
 }
