@@ -353,7 +353,7 @@ fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
         history.note_time(unix_ms);
         history.count_races();
         assert_eq!(
-            history.excuses.iter().any(|it| it.0 == super::exemptions::EXPIRED_LOSER),
+            history.excuses.iter().any(|it| it.0 == exemptions::EXPIRED_LOSER),
             is_counted
         );
     }
