@@ -17,11 +17,11 @@ const BACKUP_US: u64 = 2_000_000;
 /// The witness has stored a later position by then.
 const COPY_US: u64 = 9_000_000;
 
-/// Turns one in twelve of the masterless seeds without sites into such a run. Most have more
+/// Turns one in nine of the masterless seeds without sites into such a run. Most have more
 /// members than replicas, so that a majority of the one is none of the other.
 pub(crate) fn draw_options(options: &mut Options) {
     let mut rng = stream(options.seed, "absent witness");
-    if !rng.random_ratio(1, 12)
+    if !rng.random_ratio(1, 9)
         || !options.sites().is_empty()
         || options.log.mode != Mode::Masterless
     {
@@ -47,7 +47,7 @@ pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
     let mut plan = vec![(CUT_US, split(2)), (BACKUP_US, Fault::Node(node, NodeFault::Backup))];
     let restore = |how| [(COPY_US, split(1)), (COPY_US + 1, Fault::Node(node, how))];
     match rng.random_range(0..6_u8) {
-        0 => plan.push((COPY_US, Fault::Node(other, NodeFault::Clone(node)))),
+        0 | 5 => plan.push((COPY_US, Fault::Node(other, NodeFault::Clone(node)))),
         1 | 2 => {
             plan.extend(restore(NodeFault::Ring(RingStep::RestoreWithFlag)));
             // The flag needs neither the witness's memory nor a start that survives.
