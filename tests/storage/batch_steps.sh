@@ -86,6 +86,8 @@ play() { # play away|back THREAD CALL COUNT
 
 data=$work/data
 start_ring 5 "${options[@]}"
+# While the ring is smaller, one node may hold all keys, and the batch then needs no log.
+"$PEERAGE" cluster wait --nodes 5 --timeout 120 --addr "127.0.0.1:${ports[0]}" >/dev/null
 reply=$(bulk old 0000000000000000000000000000cafe)
 [[ $reply == *'"isolated":false'* ]] || fail "the batch is not a logged one: $reply"
 eventually replicas_are_equal

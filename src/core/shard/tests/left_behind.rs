@@ -11,6 +11,7 @@ use crate::api::{
 use crate::causality::Object;
 use crate::hash::Key;
 use crate::shard::replica::{Lookup, Table};
+use crate::shard::replication::dedup::old_ids;
 
 fn key() -> Key {
     Key::plain("k")
@@ -139,7 +140,10 @@ fn an_attempt_that_arrives_after_its_value_was_replaced_changes_nothing() {
         written(world.call(2, next));
         restart(&mut world, &[1, 2]);
         written(world.call(2, set("later")));
-        assert!(!matches!(world.call(2, forwarded(request)), Reply::Fault(_)));
+        // The restart has erased the id, so the leader may be unable to tell the outcome.
+        if let Reply::Fault(fault) = world.call(2, forwarded(request)) {
+            assert!(old_ids::is_unknown(&fault), "{fault:?}");
+        }
         ends_with(&mut world, &["later"]);
     }
 }
