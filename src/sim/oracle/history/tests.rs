@@ -352,10 +352,7 @@ fn a_loser_counts_as_an_exemption_once_it_expires_with_its_winner() {
     for (unix_ms, is_counted) in [(99, false), (100, true)] {
         history.note_time(unix_ms);
         history.count_races();
-        assert_eq!(
-            history.excuses.iter().any(|it| it.0 == exemptions::EXPIRED_LOSER),
-            is_counted
-        );
+        assert_eq!(history.excuses.iter().any(|it| it.0 == exemptions::EXPIRED_LOSER), is_counted);
     }
 }
 
