@@ -26,7 +26,7 @@ use super::scans::{Query, Replica};
 use super::search::{Found, Searcher};
 use super::sessions::Session;
 use crate::machines::{Env, SimEvent};
-use crate::oracle::late_replies::{LATE, SITE_IS_LIVE, awaits_catch_up};
+use crate::oracle::late_replies::{LATE, SITE_IS_LIVE};
 use crate::oracle::{Acks, Claim, Fate, Reach, Read, Seen, WriteId, durable_output, quorums};
 use crate::scenario::faults::{ClientFault, Fault};
 use crate::scenario::{Answered, Operation, Request};
@@ -95,8 +95,6 @@ struct Pending {
     reach: Reach,
     /// Whether the request must succeed if its site is healthy.
     needs_only_its_site: bool,
-    /// Whether this is a read that had to wait for a voter to catch up when it was sent.
-    met_catch_up: bool,
     kind: Kind,
     /// Whether only half of the request was sent, in which case it must not be executed.
     is_truncated: bool,
@@ -377,15 +375,12 @@ impl Client {
             io.truth.history.attempted(id, reach);
             io.truth.history.note_level(id, kind.level());
         }
-        let met_catch_up = expect.is_some()
-            && matches!(&kind, Kind::Read { key, .. } if awaits_catch_up(io.truth, io.hosts, key));
         self.pending = Some(Pending {
             number,
             began_us: io.env.now_us,
             ring_epoch,
             reach,
             needs_only_its_site: false,
-            met_catch_up,
             kind,
             is_truncated,
             expect,
@@ -664,10 +659,9 @@ impl Pending {
             io.truth.violate("V1 a truncated request is not executed", text);
         }
         io.count_reply(answer.fate());
-        let request = (&self.kind, self.met_catch_up);
         if let Some((expected, invariant)) = &self.expect
             && !answer.is(expected)
-            && !retry_if_delayed(io.env, (io.hosts, io.truth), invariant, request, answer)
+            && !retry_if_delayed(io.env, (io.hosts, io.truth), invariant, &self.kind, answer)
         {
             let text = io.env.trace.journal.wrong_reply(client, expected, Some(bytes));
             io.truth.history.violate(invariant, &self.kind.key(), text);

@@ -252,7 +252,7 @@ pub(crate) fn retry_if_delayed(
     env: &mut Env,
     (hosts, truth): (&Hosts, &mut GroundTruth),
     invariant: &str,
-    (kind, met_catch_up): (&Kind, bool),
+    kind: &Kind,
     answer: &Answer,
 ) -> bool {
     let is_late = answer.code.as_deref().is_some_and(|code| LATE.contains(&code));
@@ -263,9 +263,7 @@ pub(crate) fn retry_if_delayed(
     }
     let cause = Cause::new("a catch-up after healing", env.now_us..=truth.retries.until_us);
     let mut waits = |key: &Key| {
-        // A catch-up may end too late for the log to decide before the read times out.
-        let has_waited = met_catch_up || awaits_catch_up(truth, hosts, key);
-        env.books.excuse(CATCH_UP, key, has_waited.then_some(cause))
+        env.books.excuse(CATCH_UP, key, awaits_catch_up(truth, hosts, key).then_some(cause))
     };
     if !is_slow && !matches!(kind, Kind::Read { key, .. } if waits(key)) {
         return false;
