@@ -84,9 +84,10 @@ class Sentinel(Discovery):
         others = [port for port in names if port != old]
         listener = self.open(others[0]).subscribe("PSUBSCRIBE", *NODE_REDIS)
         cluster.pause(names[old])
-        down = ("+sdown", f"master mymaster 127.0.0.1 {old}")
-        while down not in listener.hear_until("+slave-reconf-done"):
-            pass
+        # A node may name the next master before it has lost the old one, and then omits +sdown.
+        heard = []
+        while not any(channel == "+slave" and f":{old} " in text for channel, text in heard):
+            heard = listener.hear_until("+slave-reconf-done")
         agreed_master(others)
         wait_for("a new leader", lambda: is_served(others[0], "INCR", "n"))
         cluster.resume(names[old])
