@@ -113,7 +113,7 @@ function drawHeadline() {
       + `${longest.ended ? "" : " or more"}${longest.site && ` in ${longest.site}`}.`);
   }
   if (seen.lost_writes) parts.push(`Acknowledged writes lost: ${seen.lost_writes}.`);
-  else if (seen.may_have_lost_writes) parts.push("Acknowledged writes were lost.");
+  else if (seen.may_have_lost_writes) parts.push("Acknowledged writes may have been lost.");
   const isLost = seen.lost_writes || seen.may_have_lost_writes;
   const badge = isLost ? "data lost" : longest ? "outage" : ok < sent ? "failures" : "ok";
   $("badge").textContent = badge;
