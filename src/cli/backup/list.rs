@@ -49,7 +49,8 @@ impl List {
         }
         printer.end().map(drop).map_err(Failure::output)?;
         let size = HumanBytes(points.iter().map(|listed| listed.bytes).sum());
-        eprintln!("list: {}, {size}", counted(points.len(), "restore point"));
+        let count = counted(points.len(), "restore point");
+        eprintln!("list: {count}, {size}; only `peerage backup verify` checks their contents");
         match points.iter().filter(|listed| !listed.has_chain).count() {
             0 => Ok(()),
             count => Err(Failure::Failed(format!(

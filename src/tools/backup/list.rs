@@ -21,7 +21,7 @@ pub(crate) fn list(host: &Host, folder: &Path) -> Result<Vec<Listed>, Failure> {
             "{shown} is not a directory; `peerage backup verify` describes a single backup"
         )));
     }
-    let listing = Listing::read(host, folder)?;
+    let listing = Listing::read(host, folder)?.with_expired_chains();
     if let Some(warning) = listing.early_end() {
         host.note(&format!("list: warning: {warning}"));
     }

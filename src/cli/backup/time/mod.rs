@@ -117,7 +117,8 @@ mod tests {
     fn a_time_that_is_unclear_or_in_the_future_is_refused() {
         for (spellings, why) in [
             ("|0|Z|UTC|1405|20270131|01/02/2027|01/02/27|2027-02-30|25:00|\u{e9}-", "expected"),
-            ("14:05 Mars/Base|14:05 UTC+2|999 years ago|1969-01-01", "expected"),
+            ("14:05 UTC+2|14:05 GMT-5", "opposite signs"),
+            ("14:05 Mars/Base|999 years ago|1969-01-01", "expected"),
             ("14:05 (Mars/Base)|14:05 (Tokyo time)|Mon Jan 31 2027|9:00 10:00|Jan", "expected"),
             ("14:05 +01:00 (UTC)|14:05Z [Asia/Tokyo]|14:05 UTC CET", "disagree"),
             ("Jan 30 14:05 IST|Jan 30 14:05 CST", "several zones"),

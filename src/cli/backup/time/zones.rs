@@ -54,6 +54,9 @@ impl Resolver<'_> {
         if let Some(zone) = known {
             return Ok(zone);
         }
+        if ["UTC+", "UTC-", "GMT+", "GMT-"].iter().any(|start| name.starts_with(start)) {
+            return Err(format!("programs read {name} with opposite signs; {ADVICE}"));
+        }
         let all = tz::db().available().filter_map(|zone| TimeZone::get(zone.as_str()).ok());
         let mut offsets = all.filter_map(|zone| self.abbreviated(&zone, name));
         let first =

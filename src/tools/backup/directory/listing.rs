@@ -80,6 +80,19 @@ impl Listing {
         Ok(Self { folder: folder.into(), points, expired, oldest, announced })
     }
 
+    /// Takes back the expired points whose chains are still here, as they may be in a copy.
+    pub(crate) fn with_expired_chains(mut self) -> Self {
+        let mut usable: Vec<Point> = Vec::new();
+        for point in self.expired.drain(..) {
+            if point.is_full || usable.last().is_some_and(|last| last.number + 1 == point.number) {
+                usable.push(point);
+            }
+        }
+        self.oldest = usable.first().map_or(self.oldest, |first| first.number);
+        self.points.splice(..0, usable);
+        self
+    }
+
     /// The number of the last point that is here.
     pub(crate) fn newest(&self) -> u64 {
         self.points.last().map_or(self.announced, |point| point.number)

@@ -26,7 +26,7 @@ use super::verify::Contents;
 use crate::tools::failure::Failure;
 use crate::tools::host::{File, Host};
 use crate::tools::text::{counted, utc};
-use listing::Listing;
+use listing::{Listing, Point};
 
 /// The last restore point up to a time, or else the newest, as an ordinary backup in a temporary
 /// file. Also returns what that point holds.
@@ -35,7 +35,7 @@ pub(crate) fn open_at(
     folder: &Path,
     at_ms: Option<u64>,
 ) -> Result<(File, Contents), Failure> {
-    let listing = Listing::read(host, folder)?;
+    let listing = Listing::read(host, folder)?.with_expired_chains();
     let chain = listing.chain_at(at_ms)?;
     let point = *chain.last().expect("a chain has a full backup");
     if let Some(text) = listing.early_end().filter(|_| point.number == listing.newest()) {
@@ -54,17 +54,26 @@ pub(crate) fn open_at(
 /// Checks every file, and merges every chain. Returns what the newest restore point holds.
 pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
     let listing = Listing::read(host, folder)?;
+    let check = |chain: &[Point]| merge::write(host, folder, chain, io::sink());
+    // The first fault, and the index from which there is none.
+    let (mut fault, mut intact_from) = (None, 0);
     for (index, _) in listing.points.iter().skip(1).enumerate().filter(|(_, next)| next.is_full) {
-        merge::write(host, folder, listing.chain_to(index)?, io::sink())?;
-        listing.check_after(index)?;
+        let checked = listing.chain_to(index).and_then(check);
+        if let Err(why) = checked.and_then(|_| listing.check_after(index)) {
+            (fault, intact_from) = (fault.or(Some(why)), index + 1);
+        }
     }
-    let contents = merge::write(host, folder, listing.chain_at(None)?, io::sink())?;
-    listing.check_start()?;
+    let contents = listing.chain_at(None).and_then(check)?;
     if let Some(text) = listing.early_end() {
         host.note(&format!("verify: warning: {text}"));
     }
-    let count = counted(listing.points.len(), "restore point");
-    let (first, last) = (utc(listing.points[0].time_ms), utc(contents.header.started_ms));
+    let intact = &listing.points[intact_from..];
+    let count = counted(intact.len(), "restore point");
+    let (first, last) = (utc(intact[0].time_ms), utc(contents.header.started_ms));
+    if let Some(why) = fault.or_else(|| listing.check_start().err()) {
+        host.note(&format!("verify: the newest part is intact: {count} from {first} to {last}"));
+        return Err(why);
+    }
     host.note(&format!("verify: {count} from {first} to {last}"));
     Ok(contents)
 }

@@ -179,11 +179,16 @@ impl ContinuousBackup<'_> {
             // The clock is rounded down, and the point must have no write that is later.
             Ok((started_ms, status::confirm(capture.client, capture.cluster)?.time_ms() + 1))
         };
-        let mut attempts = 0;
+        let (mut attempts, mut has_warned) = (0, false);
         loop {
             attempts += 1;
             let stop = match attempt(capture) {
-                Ok(times) => return Ok(times),
+                Ok(times) => {
+                    if has_warned {
+                        capture.client.host.note("backup: the cluster answers again");
+                    }
+                    return Ok(times);
+                }
                 Err(Stop::Failed(why)) if capture.recorder.is_broken => return Err(why),
                 Err(stop) => stop,
             };
@@ -205,7 +210,7 @@ impl ContinuousBackup<'_> {
             capture.recorder.metrics = None;
             warn_of_retry(&capture.client.host, &why);
             capture.client.pause(FAILURE_PAUSE);
-            attempts = 0;
+            (attempts, has_warned) = (0, true);
         }
     }
 }
@@ -223,7 +228,11 @@ impl<'a> Follower<'a> {
                 let written = self.write_point(client, &mut keeper, &status);
                 self.has_failed = written.is_err();
                 self.metrics.progress.set(None);
-                Ok(written.inspect_err(|_| keeper.discard_draft()).map_err(Obstacle::Temporary)?)
+                Ok(written.map_err(|why| {
+                    keeper.discard_draft();
+                    let folder = self.settings.directory.display();
+                    Obstacle::Temporary(Failure::Failed(format!("{folder}: {why}")))
+                })?)
             }
             Err(obstacle) => Err(obstacle),
         };
@@ -246,6 +255,12 @@ impl<'a> Follower<'a> {
         })?;
         let keeper = Keeper::open(host, folder, lock).map_err(Obstacle::Temporary)?;
         if !self.has_started {
+            if host.files.kind(&folder.join("identity")).is_some() {
+                host.note(&format!(
+                    "backup: warning: {name} is a node's data directory, so the backup would be \
+                     lost with that node; use a directory on another disk"
+                ));
+            }
             let last = keeper.listing.chain_at(None).ok().and_then(<[Point]>::last);
             self.metrics.set_time(host, last.map_or(0, |point| point.time_ms));
             if let Some(error) = self.metrics.write(host).err().filter(is_wrong_path) {

@@ -292,6 +292,43 @@ fn a_copy_that_ends_early_says_where_and_can_be_continued_but_a_gap_is_an_error(
 }
 
 #[test]
+fn verify_names_the_intact_points_after_a_damaged_chain() {
+    let (lab, folder) = (Lab::new(1, &[]), Path::new(FOLDER));
+    for _ in 0..3 {
+        add_one(&lab, &lab.disk, &ContinuousBackup { full_every_ms: 0, ..settings() }).unwrap();
+    }
+    let oldest = points(&plain_host(&lab.disk))[0].name();
+    lab.disk.put(&format!("{FOLDER}/{oldest}"), b"damaged");
+    let why = backup::check(&lab.machine.host(&lab.disk), folder).unwrap_err().to_string();
+    assert!(why.contains(&oldest), "{why}");
+    assert!(lab.machine.notes().concat().contains("intact: 2 restore points"));
+}
+
+#[test]
+fn a_copy_keeps_the_points_that_were_pruned_while_it_was_made() {
+    let (lab, state) = (Lab::new(1, &[]), format!("{FOLDER}/state"));
+    for _ in 0..2 {
+        add_one(&lab, &lab.disk, &ContinuousBackup { full_every_ms: 0, ..settings() }).unwrap();
+    }
+    let copy = lab.disk.image();
+    let host = plain_host(&copy);
+    let first = points(&host)[0];
+    add_one(&lab, &lab.disk, &ContinuousBackup { keep_ms: 0, ..settings() }).unwrap();
+    copy.put(&state, &lab.disk.get(&state).unwrap());
+    assert!(!points(&host).contains(&first));
+    assert_eq!(backup::list::list(&host, Path::new(FOLDER)).unwrap()[0].point, first);
+    backup::directory::open_at(&host, Path::new(FOLDER), Some(first.time_ms)).unwrap();
+}
+
+#[test]
+fn a_backup_into_a_data_directory_warns() {
+    let lab = Lab::new(1, &[]);
+    lab.disk.put(&format!("{FOLDER}/identity"), b"");
+    add_one(&lab, &lab.disk, &settings()).unwrap();
+    assert!(lab.machine.notes().concat().contains("a node's data directory"));
+}
+
+#[test]
 fn a_kill_at_each_file_operation_leaves_a_directory_that_verifies_and_goes_on() {
     let lab = Lab::new(1, &[]);
     let lasting = ContinuousBackup { keep_ms: 1 << 30, full_every_ms: 1 << 30, ..settings() };
