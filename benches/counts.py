@@ -102,7 +102,7 @@ class Setup(NamedTuple):
 SETUPS = {
     "one-node": Setup("", 1, 1, 16, tuple(COMMANDS)),
     "two-shards": Setup(", two shards", 1, 2, 16, ("SET", "GET")),
-    "three-nodes": Setup(", three nodes", 3, 1, 50, ("SET", "DEL", "INCR", "HSET")),
+    "three-nodes": Setup(", three nodes", 3, 1, 50, ("SET", "MGET", "DEL", "INCR", "HSET")),
 }
 
 
