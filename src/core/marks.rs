@@ -266,6 +266,7 @@ pub const NAMES: &[&str] = &[
     "the queue of a search index overflowed",
     // Steps and turns.
     "a cold record was fetched and its parked inputs resumed",
+    "a walk read several records from disk at once",
     "a parked input timed out",
     "a message crossed to another shard of its node",
     "a loopback message waited for the disk",

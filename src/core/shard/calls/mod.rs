@@ -16,6 +16,7 @@ pub(crate) mod parked;
 mod patience;
 mod pause;
 mod timestamps;
+mod walk;
 
 pub(crate) use collector::{Call, CallState, Collector, Remedy};
 pub(crate) use context::Context;
@@ -25,3 +26,4 @@ pub(crate) use order::Stragglers;
 pub(crate) use pace::Work;
 pub(crate) use parked::{Queue, Suspended, Waiting, refuse_message};
 pub(crate) use patience::{BATCH_LEADER_MS, Patience};
+pub(crate) use walk::{Selection, Walk};

@@ -55,6 +55,26 @@ pub trait Table {
     /// caller must page again from its token.
     fn read(&mut self, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq);
 
+    /// Starts to read the cold records of the first entries as one batch, which bypasses the cache.
+    /// With `values`, that includes the values that are stored apart from their keys.
+    ///
+    /// Returns how many entries the batch covers: at least those of one token. If any is cold, it
+    /// also returns a token that the shell will pass with `Fetched`. In that turn `get` and `read`
+    /// find the records, except those that have moved or failed verification.
+    fn load(&mut self, entries: &[IndexEntry], _values: bool) -> (usize, Option<Token>) {
+        (entries.len(), None)
+    }
+
+    /// Applies `test` to the bucket and name of an entry from `page`, if that is cheaper than
+    /// `read`.
+    fn test_name(
+        &mut self,
+        _entry: &IndexEntry,
+        _test: &dyn Fn(BucketId, &[u8]) -> bool,
+    ) -> Option<bool> {
+        None
+    }
+
     /// Whether the index knows that an entry from `page` is the current record of a key outside
     /// `bucket`. `false` implies nothing.
     fn is_outside(&self, _entry: &IndexEntry, _bucket: BucketId) -> bool {

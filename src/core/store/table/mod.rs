@@ -8,6 +8,7 @@
 //! - Clocks hold only durable dots, because compactions persist them as snapshots.
 
 mod budget;
+mod bulk;
 pub(super) mod clock_buffer;
 pub(super) mod index;
 pub(super) mod invariants;
@@ -49,6 +50,7 @@ use crate::shard::{
     Records, Seq, StoredVote, TOKEN_TOMBSTONE_BUCKET, Table,
 };
 use budget::Budget;
+use bulk::BulkReads;
 use clock_buffer::ClockBuffer;
 use index::{Entry, Index, PositionHint};
 use read_cache::Cache;
@@ -91,6 +93,7 @@ pub struct Store {
     /// The size of the newer generation of `held`.
     held_bytes: usize,
     reading: BTreeMap<ReadId, Reading>,
+    bulk: BulkReads,
     requested: Vec<ReadRequest>,
     next_read: u64,
     /// The checksum seed of each segment.
@@ -297,19 +300,22 @@ impl Store {
 
     /// Takes the disk reads requested since the last call. Each must be completed.
     pub fn take_reads(&mut self) -> Vec<ReadRequest> {
+        if !self.bulk.arrived.is_empty() {
+            self.bulk.arrived.clear();
+        }
         std::mem::take(&mut self.requested)
     }
 
     /// Handles the result of a [`ReadRequest`]. Returns the token for `Input::Fetched`, to be
     /// stepped in this turn or the next.
     pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) -> Option<Token> {
-        let reading = self.reading.remove(&id)?;
         let bytes = match result {
             Ok(DiskDone::Bytes(bytes)) => bytes,
             Ok(DiskDone::Done | DiskDone::Files(_) | DiskDone::Space { .. }) | Err(_) => {
                 Bytes::new()
             }
         };
+        let Some(reading) = self.reading.remove(&id) else { return self.on_bulk_read(id, bytes) };
         let record = self.verified(reading, &bytes);
         // If the entry was replaced or moved meanwhile, this location will not be requested again.
         let known = match reading.value {
@@ -503,11 +509,12 @@ impl Store {
 
     /// Releases each segment awaiting removal that has no read in flight.
     fn answer_releases(&mut self) {
-        let reading = &self.reading;
+        let (reading, bulk) = (&self.reading, &self.bulk);
         let answers = &mut self.outgoing.answers;
         let seeds = &mut self.seeds;
         self.releasing.retain(|&segment| {
-            let busy = reading.values().any(|read| read.place.segment() == Some(segment));
+            let busy = reading.values().any(|read| read.place.segment() == Some(segment))
+                || bulk.is_reading(segment);
             if !busy {
                 seeds.remove(&segment);
                 answers.push(Answer::Released { segment });
@@ -620,10 +627,10 @@ impl Store {
             self.hold(place, record);
         }
         let [recent, _] = &self.held;
-        let cache = &mut self.cache;
+        let (cache, arrived) = (&mut self.cache, &self.bulk.arrived);
         self.tail.find(place).or_else(|| {
             let alone = recent.get(&place).or_else(|| cache.find(place));
-            alone.map(|record| (record, 0))
+            alone.or_else(|| arrived.get(&place)).map(|record| (record, 0))
         })
     }
 
@@ -632,10 +639,14 @@ impl Store {
         if self.reading.values().any(|other| (other.place, other.token) == (place, token)) {
             return;
         }
+        self.reading.insert(ReadId(self.next_read), reading);
+        self.start_read(place);
+    }
+
+    fn start_read(&mut self, place: Location) {
         let segment = place.segment().expect("what is not in memory is in a file");
         let id = ReadId(self.next_read);
         self.next_read += 1;
-        self.reading.insert(id, reading);
         self.requested.push(ReadRequest {
             id,
             file: FileName::Segment(segment),
@@ -791,7 +802,7 @@ impl Table for Store {
             } else if entry.is_corrupt() {
                 return (Lookup::Unknown, Seq(0));
             } else {
-                self.load(entry);
+                self.load_record(entry);
                 return (Lookup::Cold, Seq(0));
             }
         }
@@ -889,8 +900,21 @@ impl Table for Store {
         if known.is_corrupt() {
             return (Some((key, Lookup::Unknown)), Seq(0));
         }
-        self.load(known);
+        self.load_record(known);
         (Some((key, Lookup::Cold)), Seq(0))
+    }
+
+    fn load(&mut self, entries: &[IndexEntry], values: bool) -> (usize, Option<Token>) {
+        self.load_batch(entries, values)
+    }
+
+    fn test_name(
+        &mut self,
+        entry: &IndexEntry,
+        test: &dyn Fn(BucketId, &[u8]) -> bool,
+    ) -> Option<bool> {
+        let (header, bytes, at) = self.record_at(Location(entry.place))?;
+        (header.kind == Kind::Write).then(|| test(header.bucket, &bytes[at..][key_range(&header)]))
     }
 
     fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
@@ -996,8 +1020,10 @@ impl InMemory<'_> {
             Self::Pending(_, object, seq) => ((*object).clone(), *seq),
             Self::Vote(vote, seq) => (vote.record().object, *seq),
             Self::Stored(header, bytes, at) => {
-                let object = decode_object(header, bytes, *at);
-                (object.expect("it was written, or was proved"), Seq(0))
+                let Some(object) = decode_object(header, bytes, *at) else {
+                    return (Lookup::Unknown, Seq(0));
+                };
+                (object, Seq(0))
             }
         };
         (if object.is_void() { Lookup::Absent } else { Lookup::Found(object) }, seq)

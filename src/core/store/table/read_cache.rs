@@ -28,7 +28,7 @@ const PART_BYTES: usize = 4 * 1024 * 1024;
 const HITS_MAX: u8 = 3;
 
 /// A map keyed by location; never iterated, and hashed the same way in every run.
-type ByPlace<V> = HashMap<Location, V, BuildHasherDefault<PlaceHasher>>;
+pub(super) type ByPlace<V> = HashMap<Location, V, BuildHasherDefault<PlaceHasher>>;
 
 /// Cached records by location.
 #[derive(Debug)]
@@ -78,6 +78,11 @@ impl Cache {
     pub(in crate::store) fn find(&mut self, place: Location) -> Option<&Bytes> {
         let part = self.part_of(place);
         self.parts[part].find(place)
+    }
+
+    /// Whether the record at a location is cached. This counts no hit.
+    pub(super) fn contains(&self, place: Location) -> bool {
+        self.parts[self.part_of(place)].entries.contains_key(&place)
     }
 
     /// Prefetches the record at a location into the CPU cache, without counting a hit.
@@ -241,7 +246,7 @@ impl Part {
 
 /// A cheap hasher for locations, safe because clients do not choose them.
 #[derive(Debug, Default)]
-struct PlaceHasher(u64);
+pub(super) struct PlaceHasher(u64);
 
 impl Hasher for PlaceHasher {
     fn finish(&self) -> u64 {

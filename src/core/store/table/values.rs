@@ -120,7 +120,7 @@ impl Values {
         self.stored.range(ids).map(|(id, stored)| (*id, *stored))
     }
 
-    fn held_by(&self, holder: Entry) -> impl Iterator<Item = (ValueId, Stored)> {
+    pub(super) fn held_by(&self, holder: Entry) -> impl Iterator<Item = (ValueId, Stored)> {
         let references = self.holders.get(&(holder.token, holder.fingerprint()));
         references.into_iter().flatten().filter_map(|id| Some((*id, *self.stored.get(id)?)))
     }
@@ -187,7 +187,7 @@ impl Store {
                 Some(value) => (sibling.tag, sibling.payload) = (reference.tag, value.payload),
                 None if holder.is_corrupt() => return Lookup::Unknown,
                 None => {
-                    self.load(holder);
+                    self.load_record(holder);
                     return Lookup::Cold;
                 }
             }
@@ -196,7 +196,7 @@ impl Store {
     }
 
     /// Reads a durable record and its Values from the disk, as far as they are not in memory.
-    pub(super) fn load(&mut self, entry: Entry) {
+    pub(super) fn load_record(&mut self, entry: Entry) {
         let own = Reading { token: entry.token, place: entry.place, value: None, failed: 0 };
         let of_value = |(id, it): (_, Stored)| Reading { place: it.place, value: Some(id), ..own };
         let values: Vec<Reading> = self.values.held_by(entry).map(of_value).collect();
@@ -290,7 +290,7 @@ impl Store {
         Value::decode(&header, bytes, at)
     }
 
-    fn record_at(&mut self, place: Location) -> Option<(Header, &Bytes, usize)> {
+    pub(super) fn record_at(&mut self, place: Location) -> Option<(Header, &Bytes, usize)> {
         let (bytes, at) = self.bytes_at(place)?;
         Some((Header::decode(&bytes[at..])?, bytes, at))
     }

@@ -7,6 +7,9 @@
 //! nearly empty partitions take only a few round trips. If most of this shard's own partitions have
 //! no key of the bucket, a survey of the nodes comes first, and the empty partitions are skipped.
 //!
+//! What replicas have read beyond the end of a page is read again for the next one. So the window
+//! holds only partitions that the page will very likely need, and it drains before time runs out.
+//!
 //! For each partition, as many replicas answer as the consistency level requires. Their pages are
 //! merged key by key, up to the token that all of them reached. A key missing from a replica's page
 //! is absent there, and the bases of that replica's clock say which of its versions are gone.
@@ -14,7 +17,7 @@
 //! If a partition is unavailable or the request times out, the page ends before that partition.
 //! Only a page that made no progress fails.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
@@ -40,6 +43,10 @@ use crate::time::Mono;
 const WINDOW_MIN: usize = 4;
 /// Maximum number of partitions queried at once.
 const WINDOW_MAX: usize = 256;
+/// The records in the partitions of a window, beyond which it does not grow.
+const WINDOW_RECORDS_MAX: usize = 4_096;
+/// Reading this many records in vain is cheaper than a further round trip.
+const SPARE_RECORDS: usize = 4;
 /// The partitions from which a shard estimates how sparse a bucket is.
 const SAMPLE_PARTITIONS: usize = 16;
 
@@ -60,6 +67,8 @@ pub(crate) struct ScanOp {
     deadline: Deadline,
     /// When a page that has made progress ends. By default it takes no longer than any other read.
     partial_deadline: Deadline,
+    /// From this time on, a page that has made progress asks for no further partition.
+    drains_at: Mono,
     silent: Stragglers,
     /// The first stage, while it lasts.
     survey: Option<Survey>,
@@ -73,6 +82,10 @@ pub(crate) struct ScanOp {
     end: u32,
     partitions: u16,
     window: usize,
+    /// The estimated number of keys in a partition.
+    density: usize,
+    /// The deleted and expired keys that the page has passed.
+    dead: usize,
     /// Number of partitions read completely.
     finished: usize,
     items: Vec<(Key, Object)>,
@@ -210,6 +223,7 @@ impl ScanOp {
             limit,
             deadline: Deadline::after(cx.now.mono, request.left_ms),
             partial_deadline: Deadline::after(cx.now.mono, partial_ms),
+            drains_at: cx.now.mono.plus_ms(u64::from(partial_ms / 4 * 3)),
             silent: Stragglers::known(cx),
             shows_siblings,
             survey: None,
@@ -219,6 +233,8 @@ impl ScanOp {
             end: used.end,
             partitions,
             window: WINDOW_MIN,
+            density: 0,
+            dead: 0,
             finished: 0,
             items: Vec::new(),
             bytes: 0,
@@ -240,11 +256,13 @@ impl ScanOp {
     /// Begins with a survey if the bucket seems sparse, and a silent node would leave time to scan.
     fn ask_first(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let bucket = self.scan.bucket;
-        let (mut sampled, mut occupied) = (0_usize, 0);
-        for owned in cx.partitions.iter().take(SAMPLE_PARTITIONS) {
-            sampled += 1;
-            occupied += usize::from(cx.table.count(owned.id(), bucket) > 0);
-        }
+        let counts = cx.partitions.iter().map(|owned| cx.table.count(owned.id(), bucket));
+        let mut counts: Vec<u64> = counts.take(SAMPLE_PARTITIONS).collect();
+        counts.sort_unstable();
+        let (sampled, occupied) = (counts.len(), counts.iter().filter(|&&keys| keys > 0).count());
+        let median = counts.get(sampled / 2).copied().unwrap_or(0);
+        self.density = usize::try_from(median).unwrap_or(usize::MAX);
+        self.window = WINDOW_MIN.min(self.useful_window());
         if 2 * occupied <= sampled
             && !self.deadline.has_passed(Patience::AnyReplica(self.consistency).ends(cx))
         {
@@ -288,8 +306,10 @@ impl ScanOp {
                 while self.ranges[index].query.needs_more(cx.view) && self.ask_one(cx, index) {}
             }
             let Some(Range { query, .. }) = self.ranges.front() else {
-                // The remaining partitions are empty, or the bucket does not use them.
-                self.reached = DONE;
+                if self.next >= self.end {
+                    // The remaining partitions are empty, or the bucket does not use them.
+                    self.reached = DONE;
+                }
                 return self.finish(cx, None);
             };
             if !query.is_complete(cx.view) {
@@ -299,7 +319,7 @@ impl ScanOp {
                 let fault = query.replicas.too_few_left(cx.view, query.quorum(cx.view));
                 return self.finish(cx, Some(fault));
             }
-            if self.take(cx.view) {
+            if self.take(cx.view, cx.now.unix_ms) {
                 return self.finish(cx, None);
             }
         }
@@ -307,6 +327,9 @@ impl ScanOp {
 
     /// Opens partitions until the window is full.
     fn open_ranges(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
+        if self.finished > 0 && cx.now.mono >= self.drains_at {
+            return Ok(());
+        }
         while self.ranges.len() < self.window && self.next < self.end {
             if self.empty.binary_search(&self.next).is_ok() {
                 self.next += 1;
@@ -330,7 +353,13 @@ impl ScanOp {
     fn ask_one(&mut self, cx: &mut Context<'_>, index: usize) -> bool {
         let wanted = self.limit.saturating_sub(self.items.len()).max(1);
         // Request less from later partitions, whose keys may never be needed.
-        let limit = if index == 0 { wanted } else { (wanted / 8).max(16) };
+        let limit = if index == 0 {
+            wanted
+        } else {
+            wanted.min((wanted / 8).max(16).max(2 * self.density))
+        };
+        // Replicas count dead keys too, and a long run of those must not take a round trip each.
+        let limit = limit + self.dead / 4;
         let range = &mut self.ranges[index];
         let limit = u32::try_from(limit).unwrap_or(u32::MAX);
         let message = Message::Page {
@@ -344,16 +373,24 @@ impl ScanOp {
     }
 
     /// Appends the merged range of the first partition. Returns whether the page is full.
-    fn take(&mut self, view: &ShardView) -> bool {
+    fn take(&mut self, view: &ShardView, unix_ms: u64) -> bool {
         let range = self.ranges.front_mut().expect("the caller looked at it");
         let (merged, next) = range.merged();
-        for (key, object) in merged {
+        for (key, mut object) in merged {
             let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
             if is_full && !is_inside(&self.items, key.token) {
                 self.reached = key.token;
                 return true;
             }
+            if !self.lists_expired && object.entries.iter().any(|entry| entry.is_expired(unix_ms)) {
+                let mut shown = object.clone();
+                shown.hide_expired(unix_ms);
+                if shown.entries.is_empty() {
+                    object = shown;
+                }
+            }
             if !object.has_value() {
+                self.dead += 1;
                 continue;
             }
             let value: usize = object.entries.iter().map(Entry::bytes).sum();
@@ -371,19 +408,20 @@ impl ScanOp {
         self.reached = if is_last { DONE } else { Token(range.last.0 + 1) };
         self.ranges.pop_front();
         self.finished += 1;
-        self.grow();
+        self.window = (2 * self.window).min(self.useful_window());
         is_full
     }
 
-    /// Resizes the window to the estimated number of partitions still needed, at most doubling it.
-    fn grow(&mut self) {
-        let guess = |most: usize, so_far: usize| {
-            let wanted = most.saturating_sub(so_far).saturating_mul(self.finished);
-            wanted.checked_div(so_far).unwrap_or(WINDOW_MAX)
-        };
-        let keys = guess(self.limit, self.items.len());
-        let bytes = guess(PAGE_BYTES_MAX, self.bytes);
-        self.window = (2 * self.window).min(keys.min(bytes) + 1).clamp(1, WINDOW_MAX);
+    /// How many further partitions the page will very likely need.
+    fn useful_window(&self) -> usize {
+        let missing = self.limit.saturating_sub(self.items.len());
+        let expected = missing * self.finished / (self.items.len() + 1);
+        // This many fit the page even if all their keys match.
+        let fitting = (missing + SPARE_RECORDS).checked_div(self.density);
+        let by_keys = fitting.map_or(WINDOW_MIN.max(expected), |fitting| fitting.max(expected / 4));
+        let room = PAGE_BYTES_MAX.saturating_sub(self.bytes).saturating_mul(self.finished);
+        let by_bytes = room.checked_div(self.bytes).unwrap_or(WINDOW_MAX);
+        by_keys.min(by_bytes).min(WINDOW_RECORDS_MAX / self.density.max(1)).clamp(1, WINDOW_MAX)
     }
 
     /// Replies with the keys collected, or with the fault if the scan made no progress.
@@ -432,25 +470,40 @@ impl Range {
     }
 
     /// Merges the replicas' pages, up to the token that all of them reached.
-    fn merged(&mut self) -> (BTreeMap<Key, Object>, Option<Token>) {
-        let mut pages: Vec<(BTreeMap<Key, Object>, Object)> = Vec::new();
-        let mut reached = None;
-        for ReplicaPage { items, known, next } in self.query.replicas.take_answers() {
-            reached = reached.into_iter().chain(next).min();
-            let absent = Object { entries: Vec::new(), ctx: known };
-            pages.push((items.into_iter().collect(), absent));
+    fn merged(&mut self) -> (Vec<(Key, Object)>, Option<Token>) {
+        let mut merged: Option<ReplicaPage> = None;
+        for mut page in self.query.replicas.take_answers() {
+            // A replica lists the keys of one token in any order.
+            page.items.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+            merged = Some(match merged {
+                Some(merged) => merged.merge(page),
+                None => page,
+            });
         }
-        let is_within = |key: &Key| reached.is_none_or(|reached| key.token < reached);
-        let (mut merged, mut gone) = pages.pop().expect("enough members answered");
-        for (mut page, absent) in pages {
-            for (key, held) in &mut merged {
-                *held = reconcile(held, &page.remove(key).unwrap_or_else(|| absent.clone()));
+        let ReplicaPage { mut items, next, .. } = merged.expect("enough members answered");
+        items.retain(|(key, _)| next.is_none_or(|next| key.token < next));
+        (items, next)
+    }
+}
+
+impl ReplicaPage {
+    /// Both pages must be in key order.
+    fn merge(self, other: Self) -> Self {
+        let [absent_here, absent_there] =
+            [self.known, other.known].map(|ctx| Object { entries: Vec::new(), ctx });
+        let only_there = |(key, object): (Key, Object)| (key, reconcile(&absent_here, &object));
+        let mut items = Vec::with_capacity(self.items.len());
+        let mut others = other.items.into_iter().peekable();
+        for (key, object) in self.items {
+            while let Some(earlier) = others.next_if(|(other, _)| *other < key) {
+                items.push(only_there(earlier));
             }
-            merged.extend(page.into_iter().map(|(key, object)| (key, reconcile(&gone, &object))));
-            gone = reconcile(&gone, &absent);
+            let same = others.next_if(|(other, _)| *other == key).map(|(_, object)| object);
+            items.push((key, reconcile(&object, same.as_ref().unwrap_or(&absent_there))));
         }
-        merged.retain(|key, _| is_within(key));
-        (merged, reached)
+        items.extend(others.map(only_there));
+        let known = reconcile(&absent_here, &absent_there).ctx;
+        Self { items, known, next: self.next.into_iter().chain(other.next).min() }
     }
 }
 

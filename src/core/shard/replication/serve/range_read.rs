@@ -1,8 +1,8 @@
-//! Range reads on one replica: a background job builds a page record by record.
+//! Range reads on one replica: a background job builds a page from a [`Walk`].
 //!
 //! The index holds no names, so a page reads every record of its bucket and filters afterwards.
 //! Large values have records of their own, which a listing of names leaves alone.
-//! Cold records are fetched a few at a time while other inputs and pages proceed. A page ends on a
+//! Cold records are fetched in batches while other inputs and pages proceed. A page ends on a
 //! token boundary: when it is full, when it has examined enough records that it should report
 //! progress, or at the end of the partition.
 //!
@@ -19,19 +19,13 @@ use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
-use crate::shard::calls::{Context, Reader};
+use crate::shard::calls::{Context, Reader, Selection, Walk};
 use crate::shard::protocol::{
     ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, Seq, UNDO_BUCKET,
 };
-use crate::shard::replica::{Duty, IndexEntry, Lookup, Partition, Table};
+use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::time::Mono;
 
-/// Index entries fetched at a time.
-const LOOK_AHEAD: usize = 256;
-/// Records that a page may read in the step that requests it.
-const FIRST_RECORDS: usize = 32;
-/// Maximum concurrent disk reads per page.
-const READ_AHEAD: usize = 16;
 /// Maximum records that a page examines, however few of them match.
 const PAGE_RECORDS_MAX: usize = 8 * PAGE_KEYS_MAX;
 /// Maximum concurrent pages per shard; more are refused.
@@ -44,7 +38,7 @@ const CONTEXT_ENTRY_BYTES: usize = 10;
 /// All range reads in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
-    jobs: BTreeMap<u64, Page>,
+    jobs: BTreeMap<u64, Box<Page>>,
     /// Runnable pages, in order.
     ready: VecDeque<u64>,
     /// Pages waiting for a disk read, by token.
@@ -66,26 +60,12 @@ struct Page {
     /// slow disk.
     cutoff: Mono,
     limit: usize,
-    /// The next token to look up in the index.
-    cursor: Token,
-    /// The last token of the partition.
-    last: Token,
-    /// The read-ahead buffer, in token order.
-    ahead: VecDeque<(IndexEntry, Prefetched)>,
+    walk: Walk,
     known: PartitionClock,
     depends_on: Seq,
     items: Vec<(Key, Object)>,
     bytes: usize,
     examined: usize,
-}
-
-/// The state of a record in the read-ahead buffer.
-#[derive(Debug)]
-enum Prefetched {
-    Unread,
-    Cold,
-    /// `None` if the filter rejected the record.
-    Read(Option<(Key, Object)>),
 }
 
 /// Selects the keys of a page.
@@ -98,16 +78,11 @@ struct Filter {
     digests: bool,
 }
 
-/// The result of one slice of work on a page.
+/// The state of a page after a batch.
 enum Slice {
-    /// The page has more work.
     More,
-    /// The page is waiting for disk reads.
-    Cold,
     /// The page is complete. Holds the next token, or `None` at the end of the partition.
     Full(Option<Token>),
-    /// A record is corrupt, and other replicas may still have its contents.
-    Corrupt,
 }
 
 fn is_still_owned(cx: &Context<'_>, page: &Page) -> bool {
@@ -118,11 +93,7 @@ fn is_still_owned(cx: &Context<'_>, page: &Page) -> bool {
 /// the page is for a key comparison that will treat it as missing, or if no other replica holds
 /// the key. Otherwise the page fails, so that a replica that may still hold the value answers
 /// instead.
-fn on_corrupt_record(
-    cx: &mut Context<'_>,
-    page: &Page,
-    token: Token,
-) -> Result<Prefetched, Corrupt> {
+fn on_corrupt_record(cx: &mut Context<'_>, page: &Page, token: Token) -> Result<(), Nack> {
     let is_alone = cx.view.replicas(page.partition).len() == 1;
     let is_for_itself = page.filter.of == PageOf::Replica && cx.view.is_me(page.from);
     let has_lost_data = cx.partitions.owned(page.partition).is_some_and(Partition::has_lost_data);
@@ -132,10 +103,10 @@ fn on_corrupt_record(
         || page.filter.of == PageOf::Token
         || cx.partitions.unclaimed.contains(&token);
     if is_left_out {
-        return Ok(Prefetched::Read(None));
+        return Ok(());
     }
     cx.repairs.add_corrupt(cx.now.mono, token, None);
-    Err(Corrupt)
+    Err(Nack::CorruptRecord)
 }
 
 fn answer_page(
@@ -145,7 +116,9 @@ fn answer_page(
     answer: Result<(Page, Option<Token>), Nack>,
 ) {
     let (items, known, next, refusal, depends_on) = match answer {
-        Ok((page, next)) => (page.items, page.known, next, None, page.depends_on),
+        Ok((page, next)) => {
+            (page.items, page.known, next, None, page.depends_on.max(page.walk.depends_on()))
+        }
         Err(why) => (Vec::new(), PartitionClock::new(), None, Some(why), Seq(0)),
     };
     cx.send(depends_on, to, Message::PageReply { call, items, known, next, refusal });
@@ -210,6 +183,8 @@ impl Pages {
             return Err(Nack::Overloaded);
         }
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
+        let bucket = (!filter.compares()).then_some(scan.bucket);
+        let selection = Selection { bucket, values: !filter.lists_names() };
         let page = Page {
             from,
             call,
@@ -218,10 +193,8 @@ impl Pages {
             deadline: Deadline::after(cx.now.mono, left_ms),
             cutoff: cx.now.mono.plus_ms(u64::from(left_ms / 3)),
             limit,
-            cursor: scan.cursor.max(first),
-            last,
+            walk: Walk::new((scan.cursor.max(first), last), selection),
             filter,
-            ahead: VecDeque::new(),
             known,
             depends_on: owned.newest(),
             items: Vec::new(),
@@ -230,256 +203,111 @@ impl Pages {
         };
         self.next += 1;
         let id = self.next;
-        self.jobs.insert(id, page);
-        self.ready.push_back(id);
+        self.jobs.insert(id, Box::new(page));
         // Most pages in a large ring are short, so try to answer in this step.
-        let mut left = FIRST_RECORDS;
-        self.work_on_page(cx, &mut left);
+        self.run(cx, id, limit);
         Ok(())
     }
 
     /// Runs one slice of the pages in progress.
     pub(crate) fn work(&mut self, cx: &mut Context<'_>, records: u32) {
         let mut left = usize::try_from(records).unwrap_or(usize::MAX);
-        while left > 0 && !self.ready.is_empty() {
-            self.work_on_page(cx, &mut left);
+        while left > 0
+            && let Some(id) = self.ready.pop_front()
+        {
+            left = left.saturating_sub(self.run(cx, id, left).max(1));
         }
     }
 
-    /// Lets waiting pages read a record in the step in which it arrived from disk.
+    /// Lets waiting pages read their records in the step in which those arrived from disk.
     pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
         for id in self.cold.remove(&token).unwrap_or_default() {
-            let Some(mut page) = self.jobs.remove(&id) else { continue };
-            if !is_still_owned(cx, &page) {
-                answer_page(cx, page.from, page.call, Err(Nack::NotOwner));
-                continue;
-            }
-            let was_waiting = page.is_waiting();
-            for state in &mut page.ahead {
-                if state.0.token == token && matches!(state.1, Prefetched::Cold) {
-                    state.1 = Prefetched::Unread;
-                }
-            }
-            // Keep ring order: read only this token in this step.
-            let read = self.read_ahead(cx, &mut page, id, Some(token));
-            let is_runnable = was_waiting && !page.is_waiting();
-            if read.is_err() {
-                answer_page(cx, page.from, page.call, Err(Nack::CorruptRecord));
-                continue;
-            }
-            self.jobs.insert(id, page);
-            self.ready.extend(is_runnable.then_some(id));
+            self.run(cx, id, 1);
         }
     }
 
-    /// Runs the next runnable page.
-    fn work_on_page(&mut self, cx: &mut Context<'_>, left: &mut usize) {
-        let Some(id) = self.ready.pop_front() else { return };
-        let Some(mut page) = self.jobs.remove(&id) else { return };
-        *left = left.saturating_sub(1);
+    /// Advances a page by a batch of at most `max` records, and returns the size of that batch.
+    fn run(&mut self, cx: &mut Context<'_>, id: u64, max: usize) -> usize {
+        let Some(mut page) = self.jobs.remove(&id) else { return 0 };
         if page.deadline.has_passed(cx.now.mono) {
-            return;
+            return 0;
         }
-        if !is_still_owned(cx, &page) {
-            return answer_page(cx, page.from, page.call, Err(Nack::NotOwner));
-        }
+        let records = page.walk.next_batch(max.min(page.records_needed()));
         let (from, call) = (page.from, page.call);
-        match self.slice(cx, &mut page, id, left) {
-            Slice::More => self.ready.push_back(id),
-            Slice::Cold => {}
-            Slice::Full(next) => return answer_page(cx, from, call, Ok((page, next))),
-            Slice::Corrupt => return answer_page(cx, from, call, Err(Nack::CorruptRecord)),
+        match page.advance(cx, records) {
+            Ok(Slice::More) => {
+                match page.walk.awaited() {
+                    Some(token) => self.cold.entry(token).or_default().push(id),
+                    None => self.ready.push_back(id),
+                }
+                self.jobs.insert(id, page);
+            }
+            Ok(Slice::Full(next)) => answer_page(cx, from, call, Ok((*page, next))),
+            Err(why) => answer_page(cx, from, call, Err(why)),
         }
-        self.jobs.insert(id, page);
-    }
-
-    fn slice(&mut self, cx: &mut Context<'_>, page: &mut Page, id: u64, left: &mut usize) -> Slice {
-        if cx.now.mono > page.cutoff && page.examined > 0 && !page.filter.compares() {
-            page.limit = 0;
-        }
-        while *left > 0 {
-            if page.ahead.is_empty() {
-                if page.is_full() {
-                    return Slice::Full(Some(page.cursor));
-                }
-                if !page.look_ahead(cx.table) {
-                    return Slice::Full(None);
-                }
-            }
-            if self.read_ahead(cx, page, id, None).is_err() {
-                return Slice::Corrupt;
-            }
-            let before = page.examined;
-            if let Some(next) = page.take() {
-                return Slice::Full(Some(next));
-            }
-            let taken = page.examined - before;
-            if taken == 0 && page.is_waiting() {
-                return Slice::Cold;
-            }
-            *left = left.saturating_sub(taken.max(1));
-        }
-        Slice::More
-    }
-
-    /// Reads the first few records ahead, or only those of a token.
-    fn read_ahead(
-        &mut self,
-        cx: &mut Context<'_>,
-        page: &mut Page,
-        id: u64,
-        only: Option<Token>,
-    ) -> Result<(), Corrupt> {
-        let mut index = 0;
-        let mut again = None;
-        while index < page.ahead.len().min(READ_AHEAD) {
-            let (entry, state) = &page.ahead[index];
-            let token = entry.token;
-            if !matches!(state, Prefetched::Unread) || only.is_some_and(|only| only != token) {
-                index += 1;
-                continue;
-            }
-            let (read, depends_on) = page.filter.read(cx.table, entry);
-            page.depends_on = page.depends_on.max(depends_on);
-            let state = match read {
-                Some((_, Lookup::Cold)) => {
-                    cx.loader.wait(Reader::RangeReads, token);
-                    let waiting = self.cold.entry(token).or_default();
-                    if waiting.last() != Some(&id) {
-                        waiting.push(id);
-                    }
-                    Prefetched::Cold
-                }
-                Some((key, Lookup::Found(stored))) => {
-                    let owned = cx.partitions.owned(page.partition).expect("it stays owned");
-                    let wanted = page.filter.takes(&key, &stored);
-                    Prefetched::Read(wanted.then(|| {
-                        (
-                            key,
-                            page.filter.prepare(
-                                owned,
-                                token,
-                                stored,
-                                cx.view.supports(Capability::NamedRounds),
-                            ),
-                        )
-                    }))
-                }
-                Some((_, Lookup::Absent)) => Prefetched::Read(None),
-                Some((_, Lookup::Unknown)) => on_corrupt_record(cx, page, token)?,
-                None if again == Some(token) => on_corrupt_record(cx, page, token)?,
-                None => {
-                    // The record was replaced after the index lookup.
-                    again = Some(token);
-                    page.refresh(cx.table, token);
-                    index = 0;
-                    continue;
-                }
-            };
-            page.ahead[index].1 = state;
-            index += 1;
-        }
-        Ok(())
+        records
     }
 }
 
-/// A record cannot be read.
-struct Corrupt;
-
 impl Page {
     fn is_full(&self) -> bool {
-        self.items.len() >= self.limit
-            || self.bytes >= PAGE_BYTES_MAX
-            || self.examined >= PAGE_RECORDS_MAX
+        self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX
     }
 
-    fn is_waiting(&self) -> bool {
-        self.ahead.front().is_some_and(|(_, state)| matches!(state, Prefetched::Cold))
+    /// A low estimate of the records that will fill the page. The next page reads any surplus
+    /// again.
+    fn records_needed(&self) -> usize {
+        let missing = self.limit.saturating_sub(self.items.len());
+        missing.max(missing * self.examined / (self.items.len() + 1) / 4)
     }
 
-    /// Fetches index entries from the cursor on. Returns `false` if there are no more.
-    fn look_ahead(&mut self, table: &mut dyn Table) -> bool {
-        if self.cursor > self.last {
-            return false;
+    fn advance(&mut self, cx: &mut Context<'_>, records: usize) -> Result<Slice, Nack> {
+        if !is_still_owned(cx, self) {
+            return Err(Nack::NotOwner);
         }
-        let mut found = Vec::new();
-        table.page(self.cursor, self.last, LOOK_AHEAD, &mut found);
-        let Some(last) = found.last() else { return false };
-        // The next token overflows if this partition ends the ring.
-        let next = last.token.0.checked_add(1).map(Token);
-        let bucket = Some(self.filter.scan.bucket).filter(|_| !self.filter.compares());
-        self.ahead.extend(found.into_iter().map(|entry| {
-            let is_skipped = bucket.is_some_and(|bucket| table.is_outside(&entry, bucket));
-            (entry, if is_skipped { Prefetched::Read(None) } else { Prefetched::Unread })
-        }));
-        match next {
-            Some(next) => self.cursor = next,
-            None => self.last = Token(0),
-        }
-        true
-    }
-
-    /// Looks a token up again after its records were replaced.
-    fn refresh(&mut self, table: &mut dyn Table, token: Token) {
-        let mut found = Vec::new();
-        table.page(token, token, 1, &mut found);
-        let start = self.ahead.partition_point(|(entry, _)| entry.token < token);
-        let end = self.ahead.partition_point(|(entry, _)| entry.token <= token);
-        let fresh = found.into_iter().map(|entry| (entry, Prefetched::Unread));
-        let rest = self.ahead.split_off(end);
-        self.ahead.truncate(start);
-        self.ahead.extend(fresh);
-        self.ahead.extend(rest);
-        // Keys of this token may have been taken already; they are read again.
-        let kept = self.items.partition_point(|(key, _)| key.token < token);
-        self.items.truncate(kept);
-    }
-
-    /// Moves read records into the page, in order. If it fills up, returns the first token not in
-    /// it.
-    fn take(&mut self) -> Option<Token> {
-        while let Some((entry, Prefetched::Read(_))) = self.ahead.front() {
-            let token = entry.token;
-            let begins = self.items.last().is_none_or(|(key, _)| key.token != token);
-            if begins && self.is_full() {
-                return Some(token);
+        let (filter, mut found) = (&self.filter, Vec::new());
+        let wanted = |bucket: BucketId, name: &[u8]| filter.takes_name(bucket, name);
+        self.examined += self.walk.step(cx, Reader::RangeReads, records, &wanted, &mut found);
+        let has_rounds = cx.view.supports(Capability::NamedRounds);
+        self.items.reserve(found.len());
+        for (key, lookup) in found {
+            if self.is_full() && self.items.last().is_some_and(|(last, _)| last.token != key.token)
+            {
+                return Ok(Slice::Full(Some(key.token)));
             }
-            self.examined += 1;
-            let (_, state) = self.ahead.pop_front().expect("the caller has just seen it");
-            if let Prefetched::Read(Some((key, object))) = state {
-                let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
-                let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;
-                self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len() + payloads + context;
-                self.items.push((key, object));
+            let Lookup::Found(stored) = lookup else {
+                on_corrupt_record(cx, self, key.token)?;
+                continue;
+            };
+            if self.filter.of == PageOf::Conflicts && stored.visible_count() <= 1 {
+                continue;
             }
+            let owned = cx.partitions.owned(self.partition).expect("it stays owned");
+            let object = self.filter.prepare(owned, key.token, stored, has_rounds);
+            let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
+            let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;
+            self.bytes += KEY_OVERHEAD_BYTES + key.bytes.len() + payloads + context;
+            self.items.push((key, object));
         }
-        None
+        let is_late = cx.now.mono > self.cutoff && self.examined > 0 && !self.filter.compares();
+        let is_long = is_late || self.examined >= PAGE_RECORDS_MAX;
+        let next = self.walk.position();
+        Ok(if next.is_none() || self.is_full() || is_long {
+            Slice::Full(next)
+        } else {
+            Slice::More
+        })
     }
 }
 
 impl Filter {
     /// Tombstones match too, because their contexts are needed to merge pages.
-    fn takes(&self, key: &Key, object: &Object) -> bool {
+    fn takes_name(&self, bucket: BucketId, name: &[u8]) -> bool {
         if self.compares() {
-            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET, UNDO_BUCKET]
-                .contains(&key.bucket);
+            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET, UNDO_BUCKET].contains(&bucket);
         }
-        key.bucket == self.scan.bucket
-            && key.bytes.starts_with(&self.scan.prefix)
-            && self.glob.as_ref().is_none_or(|glob| glob.matches(&key.bytes))
-            && (self.of == PageOf::Bucket || object.visible_count() > 1)
-    }
-
-    /// Reads a record, and its large values only if the page needs them.
-    fn read(&self, table: &mut dyn Table, entry: &IndexEntry) -> (Option<(Key, Lookup)>, Seq) {
-        if self.lists_names() {
-            let outline = table.read_outline(entry);
-            if !matches!(&outline.0, Some((_, Lookup::Found(object))) if self.needs_values(object))
-            {
-                return outline;
-            }
-        }
-        table.read(entry)
+        name.starts_with(&self.scan.prefix)
+            && self.glob.as_ref().is_none_or(|glob| glob.matches(name))
     }
 
     fn needs_values(&self, object: &Object) -> bool {
