@@ -39,6 +39,7 @@ enum Scope<'a> {
 
 impl<'a> Quorum<'a> {
     /// The quorum of a request that was admitted. The replica set may have shrunk since.
+    #[inline]
     pub(crate) fn new(view: &'a ShardView, demand: Demand, replicas: &'a [NodeId]) -> Self {
         let scope = if !demand.is_by_site() || !view.has_sites() {
             Scope::All
@@ -51,6 +52,7 @@ impl<'a> Quorum<'a> {
     }
 
     /// The quorum of a new request. Fails if its level, `r` or `w` does not fit the replica set.
+    #[inline]
     pub(crate) fn checked(
         view: &'a ShardView,
         demand: Demand,
@@ -104,6 +106,7 @@ impl<'a> Quorum<'a> {
         Self::new(view, Demand::at(Consistency::Each), replicas)
     }
 
+    #[inline]
     fn within(scope: Scope<'a>, demand: Demand, replicas: &'a [NodeId]) -> Self {
         let quorum = Self { demand, scope, replicas, size: 0, joint: None };
         // A site without replicas never has a quorum.

@@ -83,13 +83,15 @@ impl SharedReads {
     /// Makes the reads of this turn, and asks for their confirmation.
     pub(crate) fn work(&mut self, cx: &mut Context<'_>) {
         let (mut batches, is_alone) = (BTreeMap::<_, Vec<_>>::new(), self.queued.len() == 1);
+        // Nearly all reads join the first batch, which would be costly to grow.
+        let mut room = self.queued.len();
         for read in self.queued.drain(..) {
             match (!is_alone).then(|| read.here(cx)).flatten() {
                 Some((node, object, depends_on)) => {
                     let shards = self.shards.get(&node).copied().unwrap_or(cx.partitions.shards());
                     batches
                         .entry((node, read.place.partition.0 % shards))
-                        .or_default()
+                        .or_insert_with(|| Vec::with_capacity(std::mem::take(&mut room)))
                         .push((read, object, depends_on));
                 }
                 None => read.begin_alone(cx, None),
