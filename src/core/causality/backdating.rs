@@ -8,7 +8,7 @@
 //! An older write, whose outcome was unknown, becomes a losing sibling even if a retry then
 //! acknowledges it. Without this bound, a node that returns after a week could undo that week.
 
-use super::{Dot, Object};
+use super::{Dot, Entry, Object};
 use crate::bounds::Bound;
 use crate::causality::ActorExt;
 use crate::time::Hlc;
@@ -27,11 +27,18 @@ pub(crate) fn written_ms(dot: Dot, hlc: Hlc) -> u64 {
     hlc.unix_ms() + if is_backdated { Bound::BackdatingMs.get() } else { 0 }
 }
 
+impl Entry {
+    /// Whether this value from the log loses against every plain write that was under way.
+    pub(crate) fn is_backdated(&self) -> bool {
+        written_ms(self.dot, self.hlc) > self.hlc.unix_ms()
+    }
+}
+
 impl Object {
     /// Whether a plain write has lost against a backdated value.
     pub(crate) fn has_outdated_write(&self) -> bool {
         self.entries.len() > 1
-            && self.winner().is_some_and(|it| written_ms(it.dot, it.hlc) > it.hlc.unix_ms())
+            && self.winner().is_some_and(Entry::is_backdated)
             && self.dots().any(|dot| !dot.actor.is_log())
     }
 }

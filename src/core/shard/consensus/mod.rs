@@ -47,7 +47,7 @@
 //!
 //! # One order per key
 //!
-//! Plain writes bypass the log. In a bucket with the view `winner`, six rules still order them with
+//! Plain writes bypass the log. In a bucket with the view `winner`, seven rules order them with
 //! the log's writes:
 //!
 //! 1. Whatever depends on the old value uses the log.
@@ -62,10 +62,9 @@
 //! 5. Plain writes are timestamped by the fastest clock, so a later one wins through any node.
 //! 6. A delete that bypasses the log also removes the values of the rounds that are under way
 //!    (`causality/rounds.rs`).
+//! 7. A plain write that a delete has missed is acknowledged only after it (`leader/guard.rs`).
 //!
-//! `tests/exhaustive/` checks these rules. They leave one gap: a delete keeps no timestamp, so a
-//! loser that it missed takes effect after it, even if a read has shown the winner meanwhile. A
-//! guard (`leader/guard.rs`) on every round that may delete would close the gap.
+//! `tests/exhaustive/` checks these rules.
 //!
 //! Expiry is not decided by consensus: the leader judges it by its own clock.
 //!

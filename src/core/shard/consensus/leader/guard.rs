@@ -8,6 +8,9 @@
 //! seen, or waits there until the round's entry is decided or can no longer be. That holds
 //! whichever leader decides it.
 //!
+//! A round that may delete a key has a guard too, because a delete keeps no timestamp. A plain
+//! write that had lost against the deleted value shows afterwards, so it must end afterwards.
+//!
 //! Guards exist only in memory (`replica/partition/guard.rs`). Before its first guard counts, a
 //! replica notes in its acceptor record that it has guards. After a restart it then locks every key
 //! until the log has answered a barrier. With only two replicas, a replica does so only if it has
@@ -17,18 +20,61 @@
 
 use super::Leader;
 use super::round::{Check, Round};
-use crate::api::Command;
+use crate::api::transaction::{Impact, Statement};
+use crate::api::{Command, Expiry};
+use crate::causality::Object;
 use crate::hash::Key;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
 use crate::shard::protocol::consensus::{Body, GuardId, KeyBasis, LogEntry, Task};
 
+/// The Redis commands that delete their key if they give it an expiry in the past.
+const EXPIRING: [&str; 7] =
+    ["set", "getex", "restore", "expire", "pexpire", "expireat", "pexpireat"];
+
 /// Whether a task is a transaction on several keys, of which plain writes can reach some.
 #[inline]
 pub(super) fn is_needed(env: &Env<'_, '_>, task: &Task) -> bool {
     matches!(task.command(), Some(Command::Transaction(transaction)) if transaction.keys.len() > 1)
         && meets_plain_writes(env, task)
+}
+
+/// Whether a task may delete a key that plain writes can reach.
+fn may_delete(env: &Env<'_, '_>, task: &Task) -> bool {
+    let may_expire = |Statement { frame, marks, .. }: &Statement| {
+        let name = marks.first().and_then(|mark| frame.get(mark.clone())).unwrap_or_default();
+        EXPIRING.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes()))
+    };
+    let deletes = match task.command() {
+        Some(Command::Delete { .. } | Command::DeleteMany { .. }) => true,
+        Some(Command::Set { expiry, .. } | Command::Expire { expiry, .. }) => {
+            matches!(expiry, Expiry::At(_) | Expiry::After(0))
+        }
+        Some(Command::Transaction(transaction)) if transaction.impact != Impact::Reads => {
+            transaction.impact == Impact::Removes
+                || transaction.has_script
+                || transaction.is_block
+                || transaction.statements.iter().any(may_expire)
+        }
+        Some(_) | None => false,
+    };
+    deletes && !env.quorums.is_single() && meets_plain_writes(env, task)
+}
+
+/// Whether a task needs a guard for a majority read, which may find any value.
+pub(super) fn precedes_read(env: &Env<'_, '_>, task: &Task) -> bool {
+    is_needed(env, task) || may_delete(env, task)
+}
+
+/// Whether an offer may delete a value against which a plain write that is under way can lose.
+pub(super) fn may_uncover_loser(env: &Env<'_, '_>, round: &Round) -> bool {
+    let may_win = |key: &Key| {
+        let winner = round.snapshot.objects.get(key).and_then(Object::winner);
+        winner.is_some_and(|entry| !entry.is_backdated())
+    };
+    let mut tasks = round.waiters.iter().map(|waiter| &waiter.job.task);
+    tasks.any(|task| may_delete(env, task) && task.keys().any(may_win))
 }
 
 fn meets_plain_writes(env: &Env<'_, '_>, task: &Task) -> bool {
@@ -43,7 +89,7 @@ impl Leader {
     pub(super) fn guard_local_read(&mut self, env: &mut Env<'_, '_>, round: &mut Round) {
         let tasks = || round.waiters.iter().map(|waiter| &waiter.job.task);
         let may_be_needed = |task: &Task| {
-            is_needed(env, task) || task.has_script() && meets_plain_writes(env, task)
+            precedes_read(env, task) || task.has_script() && meets_plain_writes(env, task)
         };
         if round.guard.is_none() && tasks().any(may_be_needed) {
             round.guard = Some(self.guard(env, None, tasks().flat_map(Task::keys)));
@@ -57,7 +103,7 @@ impl Leader {
         replica: &mut Replica,
         round: &mut Round,
     ) {
-        if round.waiters.iter().any(|waiter| is_needed(env, &waiter.job.task)) {
+        if round.waiters.iter().any(|waiter| precedes_read(env, &waiter.job.task)) {
             round.guard = Some(self.guard(env, round.guard, round.snapshot.objects.keys()));
             replica.acceptor.note_guard(env);
         } else if let Some(id) = round.guard.take() {

@@ -181,6 +181,7 @@ impl Leader {
         {
             RoundState::Ready(round, Check::Unneeded)
         } else if self.offer_policy.allows(env, &self.proposer.term, &round.waiters) {
+            round.needs_guard = guard::may_uncover_loser(env, &round);
             RoundState::Ready(round, Check::Offer)
         } else {
             self.guard_majority_read(env, replica, &mut round);

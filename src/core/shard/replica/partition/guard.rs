@@ -14,7 +14,7 @@ use crate::shard::protocol::consensus::{Ballot, GuardId, Head};
 
 #[derive(Debug, Default)]
 pub(crate) struct Guards {
-    open: Option<Box<Guard>>,
+    open: Option<Guard>,
     /// The highest guard id seen so far, kept so that a late message cannot reopen an ended guard.
     newest: Option<GuardId>,
     before_start: BeforeStart,
@@ -27,7 +27,7 @@ struct Guard {
     position: (Ballot, u64),
     last: Option<Dot>,
     /// The tokens of the locked keys, sorted.
-    tokens: Vec<Token>,
+    tokens: SmallVec<[Token; 2]>,
     buckets: SmallVec<[BucketId; 2]>,
     /// The guard's place among the locks of the partition.
     number: u64,
@@ -68,7 +68,7 @@ impl Guards {
             Keys::All => true,
         };
         self.is_forgotten()
-            || self.open.as_deref().filter(|guard| guard.number <= number).is_some_and(covers)
+            || self.open.as_ref().filter(|guard| guard.number <= number).is_some_and(covers)
     }
 
     /// Locks every key until the log has answered a barrier of this start.
@@ -124,9 +124,10 @@ impl Partition {
     ) {
         if self.locks.guards.newest < Some(id) {
             let (number, barrier) = (self.locks.next_number(), self.retries.last_barrier());
-            let (position, tokens, buckets) = ((id.ballot, index), Vec::new(), SmallVec::new());
+            let (position, tokens, buckets) =
+                ((id.ballot, index), SmallVec::new(), SmallVec::new());
             let guard = Guard { position, last: None, tokens, buckets, number, barrier };
-            (self.locks.guards.open, self.locks.guards.newest) = (Some(Box::new(guard)), Some(id));
+            (self.locks.guards.open, self.locks.guards.newest) = (Some(guard), Some(id));
         }
         if self.locks.guards.newest == Some(id)
             && let Some(guard) = &mut self.locks.guards.open

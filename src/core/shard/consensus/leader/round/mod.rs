@@ -82,7 +82,7 @@ impl RoundState {
             && parent == head
             && paused.has_read_for(&round, read.serial)
             && (paused.guard.is_some()
-                || !round.waiters.iter().any(|waiter| guard::is_needed(env, &waiter.job.task)))
+                || !round.waiters.iter().any(|waiter| guard::precedes_read(env, &waiter.job.task)))
             && !local_read.needs_listing()
         {
             sometimes!("requests that had waited for pages kept their majority read");

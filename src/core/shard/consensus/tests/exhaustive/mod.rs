@@ -10,7 +10,7 @@ mod model;
 mod schedule;
 
 use crate::fuzz::is_full;
-use model::{History, Write};
+use model::Write;
 use schedule::{Choices, Plan};
 
 const PLAIN: [Write; 3] = [Write::Set, Write::SetWithTtl, Write::Batch];
@@ -22,11 +22,10 @@ const ROUTES: [(usize, usize); 6] = [(2, 0), (0, 1), (1, 2), (0, 2), (1, 0), (2,
 const PLAN: Plan = Plan { before: None, writes: Vec::new(), routes: &ROUTES, may_crash: false };
 
 /// Describes the first history of a plan that the model rejects.
-fn counterexample(plan: &Plan, excuse: fn(&mut History)) -> Option<String> {
+fn counterexample(plan: &Plan) -> Option<String> {
     let mut choices = Choices::default();
     loop {
-        let mut history = schedule::run(plan, &mut choices);
-        excuse(&mut history);
+        let history = schedule::run(plan, &mut choices);
         if !history.has_serial_order() {
             return Some(format!("{plan:?}: {history:?}"));
         }
@@ -39,7 +38,7 @@ fn counterexample(plan: &Plan, excuse: fn(&mut History)) -> Option<String> {
 /// Checks every way to add one write from each list to a plan.
 fn check(plan: &Plan, lists: &[&[Write]]) {
     let Some((first, others)) = lists.split_first() else {
-        return assert_eq!(counterexample(plan, History::excuse_missed_losers), None);
+        return assert_eq!(counterexample(plan), None);
     };
     for &write in *first {
         let mut longer = plan.clone();
@@ -79,13 +78,6 @@ fn a_plain_write_and_two_logged_writes_have_one_order() {
     check(&plan, &[&[Write::SetWithTtl], &[Write::Delete], sized(&LOGGED, 1)]);
 }
 
-/// Once this fails, remove the excuse and its row in docs/anomalies.md.
-#[test]
-fn a_delete_can_uncover_the_loser_of_two_sets() {
-    let writes = vec![Write::Set, Write::Set, Write::Delete];
-    assert!(counterexample(&Plan { writes, routes: &ROUTES[..2], ..PLAN }, |_| {}).is_some());
-}
-
 #[test]
 fn the_check_finds_a_broken_rule() {
     use crate::planted::{self, ExtraBug};
@@ -95,7 +87,7 @@ fn the_check_finds_a_broken_rule() {
     let is_found = |bug: ExtraBug| {
         let writes = vec![Write::SetWithTtl, Write::Increment];
         let plan = Plan { before: Some(Write::Set), writes, ..PLAN };
-        planted::with(Some(bug.into()), || counterexample(&plan, |_| {})).is_some()
+        planted::with(Some(bug.into()), || counterexample(&plan)).is_some()
     };
     let bugs = [
         ExtraBug::FollowerSkipsCheck,
@@ -104,4 +96,8 @@ fn the_check_finds_a_broken_rule() {
         ExtraBug::ReadIgnoresVote,
     ];
     assert_eq!(bugs.map(is_found), [true; 4]);
+    let writes = vec![Write::Set, Write::Set, Write::Delete];
+    let plan = Plan { writes, routes: &ROUTES[..2], ..PLAN };
+    let bug = Some(ExtraBug::RoundNotGuarded.into());
+    assert!(planted::with(bug, || counterexample(&plan)).is_some(), "a delete uncovers a loser");
 }

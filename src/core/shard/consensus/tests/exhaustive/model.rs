@@ -55,21 +55,6 @@ impl Write {
 }
 
 impl History {
-    /// Allows the one known anomaly. A plain write that loses against a later one, and that is
-    /// acknowledged while the log deletes that winner, may take effect at the end of the delete.
-    pub(super) fn excuse_missed_losers(&mut self) {
-        let span = |call: &Call| call.began..call.reply.map_or(usize::MAX, |(ended, _)| ended);
-        let delete = self.calls.iter().find(|call| call.write == Write::Delete).map(span);
-        let mut plain = self.calls.iter_mut().filter(|call| call.write.is_plain());
-        if let (Some(loser), Some(winner), Some(delete)) = (plain.next(), plain.next(), delete)
-            && let Some((ended, _)) = &mut loser.reply
-            && winner.began < *ended
-            && delete.contains(ended)
-        {
-            *ended = delete.end;
-        }
-    }
-
     pub(super) fn has_serial_order(&self) -> bool {
         self.goes_on(0, 0, self.before)
     }
