@@ -7,11 +7,13 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::api::{Fault, Rejection};
+use crate::api::{Fault, Rejection, RequestId};
 use crate::encoding::Hex;
 
 /// Follows the name of the node.
 const DISK_STALLED: &str = " has a disk that does not respond";
+const ID_TOO_OLD: &str = "this attempt was not applied, but its request id is too old to rule out \
+    an earlier one (if the id is new, the client's clock is behind)";
 const KEY_IN_USE: &str =
     "a key is in use by unfinished transactions across partitions; nothing was applied; retry";
 const RUN_TOO_LONG: &str = "the scripts take too long to share a timeout";
@@ -23,6 +25,8 @@ const UNCOUNTED: &str = "the subscribers of these channels must be counted first
 pub(crate) enum FaultReason {
     /// A replica declines to lead a write while its disk hangs, and may soon accept.
     DiskStalled { node: String },
+    /// A replica has applied nothing, but may have forgotten an earlier attempt under this id.
+    IdTooOld(RequestId),
     /// A request has waited too long for a locked or reserved key.
     KeyInUse,
     /// Pipelined scripts take too long to share a commit. No client sees this.
@@ -63,6 +67,9 @@ impl FaultReason {
             let (node, _) = detail.split_once(DISK_STALLED)?;
             return Some(Self::DiskStalled { node: node.to_owned() });
         }
+        if let Fault::OutcomeUnknown { request_id, detail } = fault {
+            return (detail == ID_TOO_OLD).then_some(Self::IdTooOld(*request_id));
+        }
         let Fault::Rejected(Rejection::Aborted { reason }) = fault else { return None };
         if reason == RUN_TOO_LONG {
             return Some(Self::RunTooLong);
@@ -77,6 +84,9 @@ impl FaultReason {
         match self {
             Self::DiskStalled { node } => {
                 unavailable(format!("{node}{DISK_STALLED}; nothing was applied; retry shortly"))
+            }
+            Self::IdTooOld(request_id) => {
+                Fault::OutcomeUnknown { request_id, detail: ID_TOO_OLD.to_owned() }
             }
             Self::KeyInUse => unavailable(KEY_IN_USE.to_owned()),
             Self::RunTooLong => aborted(RUN_TOO_LONG.to_owned()),

@@ -6,17 +6,13 @@
 //!
 //! The replay of a logged batch is applied at any age, or the batch would stay half written.
 
-use crate::api::{Fault, RequestId};
+use crate::api::{Fault, FaultReason, RequestId};
 use crate::causality::Object;
 use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
 use crate::time::Now;
-
-/// Coordinators recognise this text, so it is part of the peer protocol.
-const DETAIL: &str = "this attempt was not applied, but its request id is too old to rule out an \
-    earlier one (if the id is new, the client's clock is behind)";
 
 /// Tells the table of request ids what it may lack after a start, a loss of data or a ring change.
 pub(crate) fn note_gaps(cx: &mut Context<'_>, is_lost: bool, is_new_ring: bool) {
@@ -64,10 +60,10 @@ pub(crate) fn holds_attempt(held: &Object, id: RequestId, value: Option<&bytes::
 
 /// The reply of a replica that has applied nothing, and cannot rule out an earlier attempt.
 pub(crate) fn unknown(request_id: RequestId) -> Fault {
-    Fault::OutcomeUnknown { request_id, detail: String::from(DETAIL) }
+    FaultReason::IdTooOld(request_id).into_fault()
 }
 
 /// Whether a fault is that reply.
 pub(crate) fn is_unknown(fault: &Fault) -> bool {
-    matches!(fault, Fault::OutcomeUnknown { detail, .. } if detail == DETAIL)
+    matches!(FaultReason::of(fault), Some(FaultReason::IdTooOld(_)))
 }
