@@ -9,6 +9,7 @@ use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
 use crate::shard::features::{IndexFeed, Journal, Redis};
 use crate::shard::protocol::{CallId, Message, Seq};
+use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::{AntiEntropy, BatchLogs, ContentCheck, Hints};
 
 impl Features {
@@ -76,6 +77,9 @@ impl Features {
     /// Passes on the result of a key comparison that has just ended, and starts the next ones.
     fn on_comparison_finished(&mut self, cx: &mut Context<'_>) {
         let Some(finished) = self.anti_entropy.take_finished() else { return };
+        if finished.sources.is_some() {
+            old_ids::store_gap(cx, finished.partition);
+        }
         self.ownership.report_rebuilt(cx);
         if let Some(sources) = finished.sources {
             self.ownership.on_keys_copied(cx, finished.partition, &sources);

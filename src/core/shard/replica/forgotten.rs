@@ -6,11 +6,15 @@
 //!
 //! An id that is still dated in the future when it is dropped does not count, or one wrong clock
 //! would stop every other client. Such an id is as unprotected as one without a date.
+//!
+//! A replica that has copied a partition lacks the ids that its sources had dropped. It stores the
+//! date of the copy in a node-local key: the partition (u16) and the date (u64), both big-endian.
 
 use std::collections::BTreeMap;
 
 use crate::api::RequestId;
-use crate::hash::PartitionId;
+use crate::hash::{Key, PartitionId, Token};
+use crate::shard::protocol::REFUSED_BUCKET;
 use crate::time::{Mono, Now};
 
 /// How far a date may lead the clock and still count, in milliseconds.
@@ -23,7 +27,17 @@ pub(crate) struct ForgottenIds {
     /// Kept apart, because the ids that nodes make are dropped much sooner.
     pub(super) of_nodes: NewestDate,
     /// When partitions began to be copied from other replicas. What those had dropped is unknown.
-    copied: BTreeMap<PartitionId, Mono>,
+    copied: BTreeMap<PartitionId, CopyDate>,
+    /// The keys that store those dates.
+    stored: BTreeMap<PartitionId, Key>,
+}
+
+/// A copy was `age_ms` old `at` this time. Its date thus follows a correction of the wall clock.
+#[derive(Clone, Copy, Debug)]
+struct CopyDate {
+    at: Mono,
+    age_ms: u64,
+    is_stored: bool,
 }
 
 /// In milliseconds since the Unix epoch.
@@ -42,7 +56,33 @@ impl ForgottenIds {
 
     /// Records that a partition is being copied from other replicas.
     pub(crate) fn on_copy(&mut self, partition: PartitionId, now: Mono) {
-        self.copied.insert(partition, now);
+        self.copied.insert(partition, CopyDate { at: now, age_ms: 0, is_stored: false });
+    }
+
+    /// The key to store for a copy that has ended, and the key that it replaces.
+    pub(crate) fn key_of_copy(
+        &mut self,
+        partition: PartitionId,
+        token: Token,
+        now: Now,
+    ) -> Option<(Key, Option<Key>)> {
+        let date = self.copied.get_mut(&partition).filter(|date| !date.is_stored)?;
+        date.is_stored = true;
+        let name = [&partition.0.to_be_bytes()[..], &date.unix_ms(now).to_be_bytes()].concat();
+        let key = Key::at(token, REFUSED_BUCKET, name.into());
+        let former = self.stored.insert(partition, key.clone()).filter(|former| *former != key);
+        Some((key, former))
+    }
+
+    /// Takes in a key from the WAL, if it has the date of a copy.
+    pub(super) fn recover_copy(&mut self, key: &Key, now: Now) {
+        let Ok([high, low, date @ ..]) = <[u8; 10]>::try_from(&key.bytes[..]) else { return };
+        let partition = PartitionId(u16::from_be_bytes([high, low]));
+        let age_ms = now.unix_ms.saturating_sub(u64::from_be_bytes(date));
+        let found = CopyDate { at: now.mono, age_ms, is_stored: true };
+        let newest = self.copied.entry(partition).or_insert(found);
+        newest.age_ms = newest.age_ms.min(age_ms);
+        self.stored.insert(partition, key.clone());
     }
 
     /// Whether an id is no newer than one that was dropped.
@@ -55,7 +95,13 @@ impl ForgottenIds {
     pub(crate) fn predates_copy(&self, id: RequestId, partition: PartitionId, now: Now) -> bool {
         id.created_ms()
             .zip(self.copied.get(&partition))
-            .is_some_and(|(created_ms, &since)| created_ms + now.mono.ms_since(since) < now.unix_ms)
+            .is_some_and(|(created_ms, date)| created_ms < date.unix_ms(now))
+    }
+}
+
+impl CopyDate {
+    fn unix_ms(self, now: Now) -> u64 {
+        now.unix_ms.saturating_sub(self.age_ms + now.mono.ms_since(self.at))
     }
 }
 

@@ -217,6 +217,7 @@ impl RequestTable {
             self.insert(token, stamp, now);
         }
         for key in refused {
+            self.forgotten.recover_copy(&key, now);
             self.refuse(FencedRequest(key), now);
         }
         hlc

@@ -12,6 +12,7 @@ use crate::hash::PartitionId;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::Context;
+use crate::shard::replica::{FencedRequest, Record};
 use crate::time::Now;
 
 /// Tells the table of request ids what it may lack after a start, a loss of data or a ring change.
@@ -26,6 +27,17 @@ pub(crate) fn note_gaps(cx: &mut Context<'_>, is_lost: bool, is_new_ring: bool) 
     if is_lost {
         let latest = cx.clocks.hybrid.tick(cx.now);
         cx.requests.mark_gaps(cx.now, latest);
+    }
+}
+
+/// Stores the date of a partition's copy, so that a restart knows which ids it may lack.
+pub(crate) fn store_gap(cx: &mut Context<'_>, id: PartitionId) {
+    let Some(layout) = cx.view.layout() else { return };
+    let (token, _) = id.tokens(layout.partitions);
+    let Some((key, former)) = cx.requests.forgotten.key_of_copy(id, token, cx.now) else { return };
+    cx.partitions.store_local(cx.table, Record::without_event(key, id, FencedRequest::presence()));
+    if let Some(former) = former {
+        cx.partitions.store_local(cx.table, Record::without_event(former, id, Object::default()));
     }
 }
 

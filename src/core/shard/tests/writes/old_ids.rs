@@ -135,3 +135,25 @@ fn a_retry_needs_every_replica_once_its_key_is_full_of_markers() {
         });
     }
 }
+
+#[test]
+fn a_rebuilt_replica_still_knows_after_a_restart_that_it_lacks_old_ids() {
+    bounds::with(&[(Bound::RequestIds, 1)], || {
+        let mut world = three_nodes();
+        let old = dated(&world, 1, set("old"));
+        written(world.call(1, old.clone()));
+        pass(&mut world, 5_000);
+        written(world.call(1, dated(&world, 2, set("new"))));
+        for node in [0, 2, 0] {
+            pass(&mut world, 5_000);
+            world.table(node, &key()).keep_oldest(0);
+            world.restart_rebuilding(node);
+            world.heal();
+            world.crash(node);
+            world.heal();
+        }
+        assert_eq!(code(world.call(0, again(&old))), "outcome_unknown");
+        assert_eq!(values(world.call(0, get(&key()))), [b"new"]);
+        written(world.call(0, dated(&world, 3, set("newest"))));
+    });
+}
