@@ -96,7 +96,8 @@ bounds! {
     // Expiry, siblings and clocks.
     /// How long an expired value is kept. Its purge then waits for the writes that a majority has.
     ExpiredKeptMs = "expired_kept_ms", 5_000, crate::limits::EXPIRED_KEPT_MS;
-    /// How far the log backdates its values. An older plain write that it missed becomes a loser.
+    /// How far the log backdates its values. An older plain write that it missed becomes a loser,
+    /// and the outcome of its retries is unknown.
     BackdatingMs = "backdating_ms", 15_000, crate::limits::TIMEOUT_MS_MAX as u64;
     /// How long a node relies on its reading of a peer's clock. Then writes first read a majority.
     ClockLeaseMs = "clock_lease_ms", 1_500, 3_000;

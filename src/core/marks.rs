@@ -78,6 +78,7 @@ pub const NAMES: &[&str] = &[
     "a late write was applied after no replica reported it",
     "a late write had been applied by another replica",
     "a request id was too old to lead its write",
+    "a retry was too old to be ordered with the log",
     "a replica could not confirm that an old write was new",
     "a request id was dropped from a full table",
     "a request id expired",

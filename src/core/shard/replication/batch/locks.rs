@@ -30,7 +30,7 @@ use crate::shard::protocol::{CallId, HoldWork, Message, Nack, ReplicaItem, Seq, 
 use crate::shard::replica::{
     Duty, Group, Record, Records, Seen, Write, WriteEffect, WriteIdentity,
 };
-use crate::shard::replication::dedup::old_ids;
+use crate::shard::replication::dedup::{old_ids, outdated};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, REPLICATED_BYTES_MAX};
 use crate::time::Hlc;
@@ -175,6 +175,9 @@ fn check_age(
     is_replay: bool,
 ) -> Result<(), Fault> {
     let Some(WriteIdentity { id, .. }) = write.identity else { return Ok(()) };
+    if !is_replay {
+        outdated::check(cx, partition, &write.key, stored, id, write.done)?;
+    }
     if write.done.is_some() || old_ids::holds_attempt(stored, id, write.value.as_ref()) {
         return Ok(());
     }
@@ -300,6 +303,11 @@ impl BatchLocks {
                 Fetch::Corrupt => return refuse(cx, &part, Fault::Damaged { damaged: 1 }),
                 Fetch::Waiting => return self.wait_for(cx, token, batch, part),
             };
+            if let Change::Merge(partition, item) = change
+                && outdated::is_outdated(cx, *partition, item, &stored)
+            {
+                return refuse(cx, &part, Fault::TimedOut);
+            }
             if !is_held {
                 cx.queues.parked.hold(token);
             }

@@ -4,3 +4,4 @@ pub(crate) mod late_writes;
 pub(crate) mod marker_limit;
 pub(crate) mod old_ids;
 pub(crate) mod outcome;
+pub(crate) mod outdated;

@@ -10,7 +10,7 @@ pub(crate) mod survey;
 use sha2::{Digest, Sha256};
 
 use super::batch::log::is_log_of_deletes;
-use super::dedup::old_ids;
+use super::dedup::{old_ids, outdated};
 use super::{anti_entropy, batch, holds, undo};
 use crate::api::convergent::runs::has_runs;
 use crate::api::{CHUNK_BUCKET, Capability, Cause};
@@ -83,6 +83,11 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
             return cx.ack(Seq(0), from, call, Some(Nack::CorruptRecord));
         }
     };
+    if let (Cause::Write, [item], [Some(held)]) = (cause, &items[..], &stored[..])
+        && outdated::is_outdated(cx, partition, item, held)
+    {
+        return cx.ack(Seq(0), from, call, Some(Nack::Expired));
+    }
     let newest = items.iter().flat_map(|item| &item.object.entries).map(|entry| entry.hlc);
     if newest.max().is_some_and(|hlc| !cx.observe_timestamp(hlc)) {
         sometimes!("a timestamp too far ahead was not adopted");
@@ -102,15 +107,10 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         let record = absorb(cx, partition, stored, item);
         records.extend(record.map(|record| Box::new(Record { cause, ..record })));
     }
-    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
-    let is_late = |record: &Record| {
-        cause == Cause::Write && record.dots.is_empty() && !record.removed.is_empty()
-    };
-    let late: Vec<ReplicaItem> =
-        records.iter().filter(|record| is_late(record)).map(|record| owned.item(record)).collect();
+    let late = late_removals(cx, partition, &records, cause);
     // A duplicate is acknowledged only once the original put is durable.
     let depends_on = if records.is_empty() {
-        depends_on.max(owned.adopted())
+        depends_on.max(cx.partitions.owned(partition).expect("it was accepted as owned").adopted())
     } else {
         cx.partitions.store(cx.table, records, None)
     };
@@ -123,6 +123,21 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
     // These writes had known dots and still removed values. They predate a loss of data at their
     // leader, which has since been given those values back. The other replicas hold them too.
     anti_entropy::send_to_holders(cx, partition, depends_on, &late);
+}
+
+/// The items of the writes that brought no new dot, and still removed values.
+#[inline]
+fn late_removals(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    records: &Records,
+    cause: Cause,
+) -> Vec<ReplicaItem> {
+    let owned = cx.partitions.owned(partition).expect("it was accepted as owned");
+    let is_late = |record: &Record| {
+        cause == Cause::Write && record.dots.is_empty() && !record.removed.is_empty()
+    };
+    records.iter().filter(|record| is_late(record)).map(|record| owned.item(record)).collect()
 }
 
 /// Merges an item and records its request id. Returns `None` if nothing changed.

@@ -35,7 +35,7 @@ use crate::shard::replica::{
 };
 use crate::shard::replication::batch::log::{self, check_replaced, is_log_of_deletes};
 use crate::shard::replication::dedup::late_writes::{self, dated, may_be_done};
-use crate::shard::replication::dedup::{marker_limit, old_ids};
+use crate::shard::replication::dedup::{marker_limit, old_ids, outdated};
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum, Routing, plan_at_leader};
 use crate::time::Hlc;
 
@@ -221,8 +221,8 @@ fn consult(
     })
 }
 
-/// Fails if an earlier attempt may have been forgotten here. Returns the `question` that is left,
-/// which is none if the value of such an attempt is still `held`.
+/// Fails if an earlier attempt is outdated, or may have been forgotten here. Returns the `question`
+/// that is left, which is none if the value of such an attempt is still `held`.
 fn check_age(
     cx: &Context<'_>,
     write: &Admitted,
@@ -230,9 +230,13 @@ fn check_age(
     held: &Object,
     question: Consult,
 ) -> Result<Consult, Fault> {
-    let Some(identity) = write.identity.filter(|_| write.done.is_none()) else {
+    let Some(identity) = write.identity else { return Ok(question) };
+    if let Op::Put { key, .. } = &request.op {
+        outdated::check(cx, write.place.partition, key, held, identity.id, write.done)?;
+    }
+    if write.done.is_some() {
         return Ok(question);
-    };
+    }
     if old_ids::holds_attempt(held, identity.id, parts(&request.op).1) && !request.previous {
         return Ok(Consult::Nobody);
     }

@@ -157,3 +157,31 @@ fn a_rebuilt_replica_still_knows_after_a_restart_that_it_lacks_old_ids() {
         written(world.call(0, dated(&world, 3, set("newest"))));
     });
 }
+
+#[test]
+fn an_old_retry_is_acknowledged_unless_the_log_may_have_missed_it() {
+    for write in [set("100"), batch("100")] {
+        for is_incremented in [false, true] {
+            let mut world = three_nodes();
+            let old = dated(&world, 1, write.clone());
+            world.cut.extend([(0, 1), (0, 2)]);
+            assert_eq!(code(world.call(0, old.clone())), "outcome_unknown");
+            world.publish();
+            pass(&mut world, 70_000);
+            if is_incremented {
+                let command = Box::new(Command::Increment { key: key(), by: 1 });
+                written(world.call(1, Request::new(Op::Conditional(command))));
+            }
+            world.cut.clear();
+            world.publish();
+            // At first only the other replicas know of the increment, and then the leader too.
+            for _ in 0..2 {
+                let reply = world.call(0, again(&old));
+                assert_eq!(reply.has_written(), !is_incremented, "{reply:?}");
+                let shown = if is_incremented { "1" } else { "100" };
+                assert_eq!(values(world.call(0, get(&key())))[0], shown.as_bytes());
+                pass(&mut world, 5_000);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Retries of a plain write that is too old to win against the log (`causality/backdating.rs`).
+//!
+//! A retry spreads the first attempt with its old timestamp. A write of the log may have missed
+//! that attempt and still outrank it, and nothing records what it had seen. So a replica that knows
+//! of such a write, or of a round that may make one, does not count for the retry. Every majority
+//! has such a replica, and the outcome stays unknown.
+
+use crate::api::{Fault, RequestId};
+use crate::causality::{Entry, Object, backdated};
+use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
+use crate::shard::calls::Context;
+use crate::shard::protocol::{ReplicaItem, Stamp};
+use crate::time::Hlc;
+
+/// Fails if the leader of a new value has an outdated attempt of it: `done`, or among those `held`.
+pub(crate) fn check(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    held: &Object,
+    request_id: RequestId,
+    done: Option<Stamp>,
+) -> Result<(), Fault> {
+    let replaced = done.map(|stamp| Hlc::from_unix_ms(stamp.at_ms));
+    let written = newest_attempt(held, request_id).or(replaced);
+    if written.is_none_or(|written| !may_lose(cx, partition, key, held, written)) {
+        return Ok(());
+    }
+    let detail = "its first attempt was stored over a minute before another write of the key, \
+        which may have missed it; read the key";
+    Err(Fault::OutcomeUnknown { request_id, detail: String::from(detail) })
+}
+
+/// Whether a replicated write is outdated here. A logged batch must be completed at any age.
+#[inline]
+pub(crate) fn is_outdated(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    item: &ReplicaItem,
+    held: &Object,
+) -> bool {
+    let stamp = item.stamp.filter(|stamp| stamp.id.is_given() && !stamp.in_logged_batch());
+    let written = stamp.and_then(|stamp| newest_attempt(&item.object, stamp.id));
+    written.is_some_and(|written| may_lose(cx, partition, &item.key, held, written))
+}
+
+fn newest_attempt(object: &Object, id: RequestId) -> Option<Hlc> {
+    object.entries.iter().filter(|entry| entry.rid == id.mark()).map(|entry| entry.hlc).max()
+}
+
+fn may_lose(
+    cx: &Context<'_>,
+    partition: PartitionId,
+    key: &Key,
+    held: &Object,
+    written: Hlc,
+) -> bool {
+    let outranks = |winner: &Entry| winner.is_backdated() && winner.hlc > written;
+    let now = cx.clocks.write.common_time(Hlc::from_unix_ms(cx.now.unix_ms), cx.now.mono);
+    let may_lose = cx.view.replicas(partition).len() > 1
+        && (held.winner().is_some_and(outranks)
+            || written < backdated(now)
+                && cx
+                    .partitions
+                    .owned(partition)
+                    .is_some_and(|owned| owned.has_open_round(key.token)));
+    sometimes!("a retry was too old to be ordered with the log", may_lose);
+    may_lose
+}
