@@ -100,6 +100,7 @@ pub const NAMES: &[&str] = &[
     "a delete stayed in its site because the log did not answer",
     "a purge waited for the clocks of other members",
     "a purge waited for the writes of other replicas",
+    "a majority allowed a full replica to purge a key",
     "the retry of a convergent write was answered from memory",
     "the retry of a convergent write was applied behind a fence",
     "the retry of a convergent write could not rule out an earlier attempt",

@@ -1,6 +1,7 @@
 //! What a purge may remove of a key. It waits for the clocks of other members, and for writes that
 //! have not arrived if the key's fate may depend on them.
 
+use super::losers::LoserQuery;
 use crate::api::Consistency;
 use crate::bounds::Bound;
 use crate::causality::{Dot, NodeId, Object, PartitionClock};
@@ -27,6 +28,7 @@ pub(crate) fn of(
     partition: PartitionId,
     key: &Key,
     object: &Object,
+    cleared: &[Dot],
 ) -> Horizon {
     let (view, now) = (cx.view, cx.now);
     if object.ctx.has_pending_markers() {
@@ -54,9 +56,32 @@ pub(crate) fn of(
     }
     let may_be_extended =
         view.is_convergent(key.bucket) || view.has_renewals() && !key.bucket.is_internal();
-    if !may_be_extended && !object.has_parts() && !may_lack_losers(cx, partition, object) {
+    if may_be_extended || object.has_parts() {
+        return await_writes(cx, partition, object, horizon);
+    }
+    if !may_lack_losers(cx, partition, object) || object.dots().eq(cleared.iter().copied()) {
         return horizon;
     }
+    if cx.may(Duty::StoreValues) {
+        return await_writes(cx, partition, object, horizon);
+    }
+    if object.expiries().all(|at_ms| due_ms < at_ms) {
+        return horizon;
+    }
+    if cleared.is_empty() {
+        LoserQuery::begin(cx, partition, key, object);
+    }
+    Horizon { retry_ms: Some(EXPIRY_CHECK_MS), ..Horizon::at(0) }
+}
+
+/// Limits a horizon to the time up to which this replica has the writes of the others.
+fn await_writes(
+    cx: &mut Context<'_>,
+    partition: PartitionId,
+    object: &Object,
+    mut horizon: Horizon,
+) -> Horizon {
+    let (view, now, due_ms) = (cx.view, cx.now, horizon.until_ms);
     let holders = view.holders(partition);
     let has = |answered: ReplicaMask, node: NodeId| {
         let index = holders.iter().position(|&holder| holder == node);
@@ -91,15 +116,13 @@ pub(crate) fn of(
 }
 
 /// Whether a majority may hold a value that must expire with one of this object, and that has not
-/// arrived here. A full replica cannot wait for that value, because only purges make room for it.
+/// arrived here.
 fn may_lack_losers(cx: &Context<'_>, partition: PartitionId, object: &Object) -> bool {
     if planted(ExtraBug::PurgeForgetsLoser) {
         return false;
     }
     // Each of two replicas is in every majority.
-    object.has_overwrite()
-        && cx.view.holders(partition).len() > 2
-        && cx.obstacle(Duty::StoreValues).is_none()
+    object.has_overwrite() && cx.view.holders(partition).len() > 2
 }
 
 /// The events that every holder has, and up to which this replica has all of theirs.

@@ -14,17 +14,21 @@
 //! is rebuilt at startup. Source: adapted from the deletes of `DottedDB`.
 
 pub(super) mod horizon;
+mod losers;
 
 use crate::bounds::Bound;
-use crate::causality::Object;
+use crate::causality::{Dot, Object};
 use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{EXPIRED_RECORDS_MAX, EXPIRY_CHECK_MS, UNDURABLE_BYTES_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Reader};
 use crate::shard::replica::{Condition, Duty, Lookup, Record, Records};
+use losers::LoserQuery;
 
 /// Pause between checks while the node starts or its clock is not trusted.
 const PAUSE_MS: u64 = 500;
+/// Pause while a whole slice of keys waits for the answers of other replicas.
+const QUERY_PAUSE_MS: u64 = 10;
 
 /// Purges one slice of the tokens that are due.
 pub(crate) fn on_timer(cx: &mut Context<'_>) {
@@ -38,9 +42,14 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
         cx.partitions.expiring.pause(cx.now.mono.plus_ms(PAUSE_MS));
         return;
     }
+    if !cx.may(Duty::StoreValues)
+        && cx.operations.iter::<LoserQuery>().count() >= EXPIRED_RECORDS_MAX
+    {
+        return cx.partitions.expiring.pause(cx.now.mono.plus_ms(QUERY_PAUSE_MS));
+    }
     for _ in 0..EXPIRED_RECORDS_MAX {
         let Some(token) = cx.partitions.expiring.take_due(cx.now.unix_ms) else { break };
-        purge_token(cx, token);
+        purge_token(cx, token, &[]);
     }
     cx.partitions.expiring.plan_next_check(cx.now);
 }
@@ -48,17 +57,20 @@ pub(crate) fn on_timer(cx: &mut Context<'_>) {
 /// Resumes the purge of a token whose record was just read from disk.
 pub(crate) fn on_fetched(cx: &mut Context<'_>, token: Token) {
     sometimes!("an expired value was read from the disk to be purged");
-    purge_token(cx, token);
+    purge_token(cx, token, &[]);
 }
 
 /// A lower bound on the time of the next purge, in milliseconds since the Unix epoch. A record that
 /// is being read or awaits repair has left the schedule, and may have expired at any time.
 pub(crate) fn earliest_purge_ms(cx: &Context<'_>) -> u64 {
-    let is_complete = cx.loader.awaited(Reader::Expiry).is_empty() && cx.repairs.corrupt.is_empty();
+    let is_complete = cx.loader.awaited(Reader::Expiry).is_empty()
+        && cx.repairs.corrupt.is_empty()
+        && cx.operations.iter::<LoserQuery>().next().is_none();
     if is_complete { cx.partitions.expiring.earliest_ms().unwrap_or(u64::MAX) } else { 0 }
 }
 
-fn purge_token(cx: &mut Context<'_>, token: Token) {
+/// `cleared` has the versions of a key for which a majority has just reported no unknown loser.
+fn purge_token(cx: &mut Context<'_>, token: Token, cleared: &[Dot]) {
     if !cx.clocks.check.allows_purge(cx.now) {
         return cx.partitions.expiring.schedule(token, 0);
     }
@@ -98,7 +110,7 @@ fn purge_token(cx: &mut Context<'_>, token: Token) {
         {
             recent.on_change(&key, &[]);
         }
-        let horizon = horizon::of(cx, partition, &key, &object);
+        let horizon = horizon::of(cx, partition, &key, &object, cleared);
         let owned = cx.partitions.owned_mut(partition).expect("it is owned, see above");
         match owned.purged(key.clone(), &object, &horizon) {
             // On a full disk, do not rewrite a value just to shrink its context.
