@@ -9,6 +9,7 @@
 use super::dot_log::{ReplicaMask, bit};
 use crate::bounds::Bound;
 use crate::causality::PartitionClock;
+use crate::marks::sometimes;
 use crate::time::{Mono, Now};
 
 /// The checks of one partition.
@@ -70,7 +71,10 @@ impl Checks {
                 && (is_complete(check)
                     || now.mono.ms_since(check.heard) > Bound::StabilityCheckMs.get())
         };
-        if let Some(check) = self.running.take_if(is_over).filter(|check| is_complete(check)) {
+        let ended = self.running.take_if(is_over);
+        let is_given_up = ended.as_deref().is_some_and(|check| !is_complete(check));
+        sometimes!("a purge gave up waiting for a write that was reported", is_given_up);
+        if let Some(check) = ended.filter(|check| is_complete(check)) {
             (self.stable_ms, self.stable) = (check.began.unix_ms, check.ours);
         }
         if self.stable_ms > now.unix_ms {
