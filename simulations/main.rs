@@ -76,6 +76,13 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
         &["a purge waited for the writes of other replicas"],
     );
     assert_reaches(
+        "a_full_replica_purges_late",
+        &[
+            "a majority allowed a full replica to purge a key",
+            "a purge gave up waiting for a write that was reported",
+        ],
+    );
+    assert_reaches(
         "a_write_older_than_the_log",
         &["a plain write was too old to win against the log"],
     );
@@ -99,6 +106,7 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
             "a permit was dropped at the limit",
             "a leader forgot a delete that WATCH may need",
             "an unused snapshot was closed",
+            "a part found its upload expired or incomplete",
             "a journal of the change feed had no reader left",
         ],
     );
