@@ -13,7 +13,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::consensus::log::{NUDGE_MS, REQUEST_ROUND_TRIPS};
 use crate::shard::protocol::consensus::{Job, Sweep, Task, reads};
 use crate::shard::protocol::{Origin, Seq, Ticket};
-use crate::shard::replica::{Duty, Keys};
+use crate::shard::replica::Duty;
 use crate::shard::replication::write::local_delete;
 use crate::shard::view::{Demand, KeyPlacement, Path, Quorum};
 
@@ -45,7 +45,7 @@ impl Consensus {
 /// level needs no majority. On a lone replica even `one` is a majority.
 fn passes_lock(cx: &Context<'_>, request: &Request, place: &KeyPlacement) -> bool {
     let owned = cx.partitions.owned(place.partition).zip(request.op.key());
-    owned.is_some_and(|(owned, key)| owned.locks.cover(Keys::At(key.token)))
+    owned.is_some_and(|(owned, key)| owned.locks.has_intent(key.token))
         && !Quorum::new(cx.view, Demand::of_write(request), &place.replica_set).awaits_intents()
 }
 

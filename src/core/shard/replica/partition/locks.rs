@@ -76,6 +76,11 @@ impl Locks {
         !self.is_empty() && (self.is_unread || self.cover_up_to(keys, self.newest))
     }
 
+    /// Whether a key may have a lock for which the log waits too. It never waits for a guard.
+    pub(crate) fn has_intent(&self, token: Token) -> bool {
+        self.is_unread || self.holders.iter().any(|holder| holder.at(token).next().is_some())
+    }
+
     /// Names the current locks, so that a request need not wait for later ones.
     pub(crate) fn newest(&self) -> u64 {
         self.newest
