@@ -65,7 +65,8 @@ pub(crate) const TRANSACTION_KEY_BYTES: usize = 1024;
 /// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
 /// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
-/// bytes besides its name. Beyond that, nothing is applied.
+/// bytes besides its name. Across partitions only matching keys count, up to half of a shard's
+/// memory. Beyond that, nothing is applied.
 pub(crate) const LISTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The keys that a script may use, whether they exist or not. Beyond that, nothing is applied.
 pub(crate) const SCRIPT_KEYS_MAX: usize = 750_000;

@@ -238,6 +238,7 @@ pub const NAMES: &[&str] = &[
     "one message reported on several partitions",
     "a quorum read needed no value",
     "the leader of a log listed the keys of a bucket",
+    "a coordinator listed keys for a script",
     "a bucket changed its partitioning",
     "a conversion moved keys",
     "a conversion copied a collection in parts",

@@ -285,6 +285,8 @@ bugs! {
     JointBallotBeforeCopy = "joint-ballot-before-copy",
     /// RENAME does not tell the directory of pages, so the collector takes them for garbage. G1.
     RenameKeepsPageOwner = "rename-keeps-page-owner",
+    /// A script lists keys without its own writes. SP9.
+    ListingHidesOwnWrites = "listing-hides-own-writes",
     /// The collector of pages deletes no leaves. G2.
     CollectorSkipsLeaves = "collector-skips-leaves",
     /// A key that a script did not declare is taken to be absent. M1.

@@ -228,11 +228,15 @@ start_cluster() { # [ring_size=3] start_cluster [SERVE OPTION ...]: nodes that a
     for port in "${ports[@]}"; do eventually answers '[0-9]+' -p "$port" INCR ready; done
 }
 
+queues_dbsize() { # queues_dbsize PORT DATABASE: only a single-partition bucket does
+    [[ $(printf 'MULTI\nDBSIZE\n' | redis-cli -p "$1" -n "$2") == *QUEUED* ]]
+}
+
 single_partition() { # single_partition DATABASE: returns once every node applies the policy
-    local port script='return redis.call("DBSIZE")'
+    local port
     "$PEERAGE" bucket set "db$1" --single-partition --addr "127.0.0.1:${ports[0]}" >/dev/null ||
         fail "cannot make db$1 a single-partition bucket"
     for port in "${ports[@]}"; do
-        eventually answers '[0-9]+' -p "$port" -n "$1" EVAL "$script" 0
+        eventually queues_dbsize "$port" "$1"
     done
 }

@@ -57,7 +57,7 @@ fn a_single_partition_database_lists_its_keys_in_transactions() {
         assert_eq!(replies(client, commands), expected);
     }
     assert_eq!(replies(&mut ordinary, "MULTI | KEYS * | EXEC"), "OK | ERR | EXECABORT");
-    assert_eq!(eval(&mut ordinary, "return redis.call('keys', '*')"), "ERR");
+    assert_eq!(eval(&mut ordinary, "return redis.call('keys', '*')"), "[]");
 
     fill(&mut early, 300);
     let scan = "redis.call('del', 'k1') redis.call('sadd', 'k0', 'm') redis.call('set', 'x', 1) \

@@ -18,6 +18,7 @@ mod conditional;
 mod consistency;
 pub(crate) mod convergent;
 pub(crate) mod conversion;
+pub(crate) mod coverage;
 pub(crate) mod deadline;
 mod expiry;
 mod fault;

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use super::access::scope::AccessScope;
 use super::collection::Kind;
+use super::coverage::Coverage;
 use super::{Command, CutQuestion, Op, PlacedBucket, Read};
 use crate::causality::{ActorExt, Dot, NodeId};
 use crate::hash::{BucketId, Key};
@@ -40,7 +41,7 @@ pub struct Transaction {
     /// Set for a single command that waits if it finds nothing. It is not sent to other nodes.
     pub(crate) wait: Option<Wait>,
     /// Set by the leader of the log: whether a run has asked for the keys of its bucket, and those
-    /// keys for the current run.
+    /// keys for the current run. In a bucket of several partitions the coordinator lists them.
     pub(crate) needs_listing: bool,
     pub(crate) listing: Option<Arc<Listing>>,
     /// Set once its scripts have asked for numbers of subscribers. It needs feature level 5.
@@ -56,11 +57,13 @@ pub(crate) struct Receivers {
     pub(crate) rounds: u8,
 }
 
-/// Every key of a single-partition bucket, with its type and its expiry time.
-#[derive(Debug, PartialEq, Eq)]
+/// The keys of a bucket, each with its type and its expiry time.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Listing {
     pub(crate) bucket: PlacedBucket,
     pub(crate) keys: BTreeMap<Key, (Kind, u64)>,
+    /// `None` if a leader has listed all keys.
+    pub(crate) coverage: Option<Coverage>,
 }
 
 /// How long a blocking command waits, and since when.

@@ -7,6 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use crate::api::coverage::Gap;
 use crate::api::{Fault, Rejection, RequestId};
 use crate::encoding::Hex;
 
@@ -19,6 +20,10 @@ const KEY_IN_USE: &str =
 const RUN_TOO_LONG: &str = "the scripts take too long to share a timeout";
 /// The channels follow in hexadecimal, separated by commas.
 const UNCOUNTED: &str = "the subscribers of these channels must be counted first: ";
+const CANNOT_LIST: &str = "listing keys is not supported in a script, except with a primary or in \
+                           a single-partition bucket";
+/// The encoded gap follows in hexadecimal.
+const UNLISTED: &str = "these keys must be listed first: ";
 
 /// A refusal to which a coordinator or a connection responds by trying something else.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +38,10 @@ pub(crate) enum FaultReason {
     RunTooLong,
     /// A script needs the numbers of subscribers of these channels. No client sees this.
     UncountedSubscribers(Vec<Bytes>),
+    /// A script lists keys that no single log orders. Clients see this below feature level 5.
+    CannotList,
+    /// A script needs more than its coordinator has listed. No client sees this.
+    Unlisted(Gap),
 }
 
 /// Tells apart errors that reach a client with one code, or in the Redis protocol with one prefix.
@@ -74,8 +83,20 @@ impl FaultReason {
         if reason == RUN_TOO_LONG {
             return Some(Self::RunTooLong);
         }
+        if reason == CANNOT_LIST {
+            return Some(Self::CannotList);
+        }
+        if let Some(digits) = reason.strip_prefix(UNLISTED) {
+            return postcard::from_bytes(&from_hex(digits)?).ok().map(Self::Unlisted);
+        }
         let channels = reason.strip_prefix(UNCOUNTED)?.split(',').map(from_hex);
         channels.collect::<Option<_>>().map(Self::UncountedSubscribers)
+    }
+
+    /// Whether a fault only asks the coordinator to find something out, and to run a script again.
+    pub(crate) fn asks_for_rerun(fault: &Fault) -> bool {
+        let reason = Self::of(fault);
+        matches!(reason, Some(Self::UncountedSubscribers(_) | Self::CannotList | Self::Unlisted(_)))
     }
 
     pub(crate) fn into_fault(self) -> Fault {
@@ -90,6 +111,11 @@ impl FaultReason {
             }
             Self::KeyInUse => unavailable(KEY_IN_USE.to_owned()),
             Self::RunTooLong => aborted(RUN_TOO_LONG.to_owned()),
+            Self::CannotList => aborted(CANNOT_LIST.to_owned()),
+            Self::Unlisted(gap) => {
+                let encoded = postcard::to_stdvec(&gap).expect("it is encoded into memory");
+                aborted(format!("{UNLISTED}{}", Hex(&encoded)))
+            }
             Self::UncountedSubscribers(channels) => {
                 let names: Vec<_> = channels.iter().map(|name| Hex(name).to_string()).collect();
                 aborted(format!("{UNCOUNTED}{}", names.join(",")))

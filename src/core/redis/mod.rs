@@ -48,7 +48,7 @@ pub(crate) use arguments::Arguments;
 pub(crate) use glob::Glob;
 pub use script::sha1_hex;
 
-use crate::api::{Fault, Rejection, needs_level};
+use crate::api::{Fault, FaultReason, Rejection, needs_level};
 
 /// Why a command is answered with an error.
 #[derive(Debug)]
@@ -144,8 +144,5 @@ pub(crate) fn aborted(reason: String) -> Fault {
 
 /// The fault of a script that lists the keys of a bucket which no single log orders.
 pub(crate) fn cannot_list() -> Fault {
-    aborted(String::from(
-        "listing keys is not supported in a script, except with a primary or in a \
-         single-partition bucket",
-    ))
+    FaultReason::CannotList.into_fault()
 }

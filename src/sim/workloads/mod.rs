@@ -45,6 +45,7 @@ use rehearsed::RedisClients;
 use ring_failures::RingProbers;
 use spanning::SpanningClients;
 use spanning::cuts::{self, Cuts};
+use spanning::listings::Listings;
 use spanning::weak_writes::{self, WeakWriters};
 use subscribers::PubSub;
 use trackers::Trackers;
@@ -76,7 +77,8 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
     let has_cuts = extras.spanning > 0 && !env.has_primary();
     let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
     let commands = after(&cuts, extras.commands.into());
-    let health_checks = after(&commands, extras.health_checks.into());
+    let listings = after(&commands, usize::from(extras.spanning > 0));
+    let health_checks = after(&listings, extras.health_checks.into());
     let consumers = after(&health_checks, extras.consumers.into());
     let transactions = after(&consumers, options.log.transactions.into());
     let piped = after(&transactions, usize::from(options.pipelines) * pipelines::CONNECTIONS);
@@ -99,6 +101,7 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
         Box::new(WeakWriters::new(weak)),
         Box::new(Cuts::new(cuts)),
         Box::new(CommandClients::new(commands, &env.rng)),
+        Box::new(Listings::new(listings)),
         Box::new(HealthChecks::new(health_checks)),
         Box::new(Consumers::new(consumers, &env.rng)),
     ];

@@ -204,7 +204,7 @@ impl Command {
         self.has_handler() || bucket.is_single_partition() && self.script_handler().is_some()
     }
 
-    /// Its handler in a script. The leader refuses to list keys where its own copy may lack some.
+    /// Its handler in a script.
     pub(in crate::redis) fn script_handler(&self) -> Option<Handler> {
         self.handler.or_else(|| listing::handler(self))
     }

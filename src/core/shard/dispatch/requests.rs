@@ -114,7 +114,7 @@ impl Features {
             Op::Get { .. } => self.reads.begin(cx, ticket, request),
             Op::Batch { .. } => batch::begin(cx, Origin::Client(ticket), *request),
             Op::Scan(_) | Op::Conflicts { .. } => ScanOp::begin(cx, ticket, *request),
-            Op::Count { .. } => CountOp::begin(cx, ticket, &request),
+            Op::Count { .. } => CountOp::begin(cx, Origin::Client(ticket), &request),
             Op::Explain { .. } => ExplainOp::begin(cx, ticket, *request),
             Op::Verify { .. } => VerifyClocksOp::begin(cx, &self.anti_entropy, ticket, &request),
             Op::Outcome { .. } => OutcomeOp::begin(cx, ticket, *request),
@@ -244,7 +244,7 @@ fn begin_after_log(
     if matches!(request.op, Op::Put { .. }) {
         write::begin(cx, ticket, request)
     } else if matches!(request.op, Op::Count { .. }) {
-        CountOp::begin(cx, ticket, &request)
+        CountOp::begin(cx, Origin::Client(ticket), &request)
     } else if matches!(request.op, Op::Search(_)) {
         SearchOp::begin(cx, ticket, *request)
     } else {

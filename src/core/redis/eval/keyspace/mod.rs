@@ -101,6 +101,8 @@ struct KeyState {
     change: Change,
     /// Whether a command looked at what the key held before the transaction.
     was_read: bool,
+    /// Whether the key had a value before the transaction.
+    existed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -238,6 +240,15 @@ impl<'k> Keyspace<'k> {
     /// The number of its keys that have a value.
     pub(crate) fn existing(&self) -> usize {
         self.keys.values().filter(|state| state.stored.is_some()).count()
+    }
+
+    /// How many of the loaded keys of a bucket had a value at first, and how many have one now.
+    pub(super) fn count_loaded(&self, bucket: BucketId) -> Result<(usize, usize), Fault> {
+        self.meter.visit(self.keys.len())?;
+        let states = self.keys.iter().filter(|(key, _)| key.bucket == bucket);
+        Ok(states.fold((0, 0), |(before, now), (_, state)| {
+            (before + usize::from(state.existed), now + usize::from(state.stored.is_some()))
+        }))
     }
 
     /// Its keys from this one on, each with its type if it has a value.
@@ -605,6 +616,6 @@ impl<'k> Keyspace<'k> {
 
 impl KeyState {
     fn new(stored: Option<Stored>) -> Self {
-        Self { stored, change: Change::None, was_read: false }
+        Self { existed: stored.is_some(), stored, change: Change::None, was_read: false }
     }
 }

@@ -196,7 +196,7 @@ fn a_script_that_runs_again_does_not_list_a_key_that_has_expired_meanwhile() {
         let mut script = crate::redis::transaction::Builder::new(key().bucket).into_single(100);
         script.statements.push(Statement::new(words.iter().map(|it| it.as_bytes())));
         let keys = [(key(), (crate::api::collection::Kind::String, expiry_ms))].into();
-        script.listing = Some(Listing { bucket: script.bucket, keys }.into());
+        script.listing = Some(Listing { bucket: script.bucket, keys, coverage: None }.into());
         let first = &mut Some(Environment { unix_ms: NOW_MS - 9, ..workspace.environment() });
         let reply =
             run_transaction(&mut workspace, (&mut |_| Ok(None), &mut |_| None), &mut script, first);

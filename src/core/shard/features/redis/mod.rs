@@ -7,6 +7,7 @@
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
 //! | `functions`, `receivers` | fetch the libraries and counts of subscribers that scripts need |
+//! | `listing` | scans the keys that a script lists |
 //! | `leases`, `filter` | find the nodes that have no subscriber for a message |
 //! | `subscriptions`, `scripts` | what a shard keeps for its own connections, in memory only |
 
@@ -16,6 +17,7 @@ mod filter;
 mod functions;
 mod groups;
 mod leases;
+mod listing;
 mod receivers;
 mod scripts;
 mod subscriptions;

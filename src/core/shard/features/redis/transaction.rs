@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 
 use super::blocking::BlockingOp;
+use super::listing::{self, Scanner};
 use super::receivers::ReceiversOp;
+use crate::api::coverage::Gap;
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Broadcast, Impact, Notice, Scope, Transaction, absent_at};
 use crate::api::{
@@ -40,7 +42,8 @@ const GRACE_MS: u32 = 20;
 const COMMIT: usize = 0;
 const BROADCAST: usize = 1;
 const EARLIER_BATCH: usize = 2;
-const FIRST_READ: usize = 3;
+const LISTING: usize = 3;
+const FIRST_READ: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct TransactionOp {
@@ -56,6 +59,8 @@ pub(crate) struct TransactionOp {
     /// See [`Evaluated::is_confined`].
     is_confined: bool,
     is_traced: bool,
+    /// When all scans for a script must have ended, once the first has begun.
+    listing_deadline: Option<Deadline>,
     stage: Stage,
 }
 
@@ -71,6 +76,8 @@ enum Stage {
     Recalling(Preparation),
     /// The transaction runs across partitions.
     Spanning,
+    /// The keys that a script lists are being scanned.
+    Listing(Box<Scanner>),
     /// The transaction is committed, and its messages are on their way.
     Publishing(Evaluated),
 }
@@ -135,7 +142,9 @@ impl Operation for TransactionOp {
             }
             Stage::Committing(_) | Stage::Merging(_) => self.deadline.at().plus_ms(GRACE_MS.into()),
             // These always answer in time.
-            Stage::Recalling(_) | Stage::Spanning | Stage::Publishing(_) => Mono(u64::MAX),
+            Stage::Recalling(_) | Stage::Spanning | Stage::Listing(_) | Stage::Publishing(_) => {
+                Mono(u64::MAX)
+            }
         }
     }
 
@@ -281,6 +290,7 @@ impl TransactionOp {
             script: None,
             is_confined: false,
             is_traced: false,
+            listing_deadline: None,
             stage,
         })
     }
@@ -297,6 +307,7 @@ impl TransactionOp {
             | (Stage::Committing(_) | Stage::Spanning, COMMIT, Reply::Fault(fault)) => {
                 self.fail(cx, redis, fault)
             }
+            (Stage::Listing(_), LISTING, reply) => self.on_listed(cx, redis, reply),
             (Stage::Merging(block), FIRST_READ.., reply) => {
                 block.on_reply(cx, index - FIRST_READ, reply);
                 self.merge(cx, redis)
@@ -353,12 +364,79 @@ impl TransactionOp {
             self.span(cx, script, Vec::new());
             return Some(Box::new(self));
         }
+        match (FaultReason::of(&fault), self.script.take()) {
+            // The commands of a run are refused, and then run alone.
+            (Some(FaultReason::CannotList), Some(mut script))
+                if cx.view.supports(Capability::SpanningTransactions) && !script.is_run() =>
+            {
+                listing::attach_empty(cx, &mut script);
+                return Box::new(self).rerun(cx, redis, script);
+            }
+            (Some(FaultReason::Unlisted(gap)), Some(script)) => {
+                return Box::new(self).list(cx, script, gap);
+            }
+            (_, script) => self.script = script,
+        }
         let Self { origin, request, deadline, notices, script, .. } = self;
         let Some((transaction, channels)) = script.zip(receivers::uncounted(&fault)) else {
             return cx.abort(origin, fault);
         };
         ReceiversOp { origin, request, deadline, transaction, channels }.begin(cx, redis, notices);
         None
+    }
+
+    /// Begins to fill a gap in the listing of a script.
+    fn list(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        script: Transaction,
+        gap: Gap,
+    ) -> Next<Self> {
+        let is_chosen = self.request.is_timeout_chosen;
+        let first = if is_chosen { self.deadline } else { self.deadline.for_large_script() };
+        let deadline = *self.listing_deadline.get_or_insert(first);
+        self.scan(cx, Box::new(Scanner::new(script, gap, deadline)))
+    }
+
+    fn scan(mut self: Box<Self>, cx: &mut Context<'_>, scanner: Box<Scanner>) -> Next<Self> {
+        if let Err(fault) = scanner.ask(cx, cx.origin_of(self.id, LISTING), &self.request) {
+            return cx.abort(self.origin, fault);
+        }
+        self.stage = Stage::Listing(scanner);
+        Some(self)
+    }
+
+    fn on_listed(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        reply: Reply,
+    ) -> Next<Self> {
+        let Stage::Listing(mut scanner) = std::mem::replace(&mut self.stage, Stage::Spanning)
+        else {
+            unreachable!("the caller matched the stage")
+        };
+        match scanner.on_reply(cx, reply) {
+            Ok(true) => self.rerun(cx, redis, scanner.finish()),
+            Ok(false) => self.scan(cx, scanner),
+            Err(fault) => cx.abort(self.origin, fault),
+        }
+    }
+
+    /// Runs a script with its listing, which never leaves this shard.
+    fn rerun(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        script: Transaction,
+    ) -> Next<Self> {
+        if !script.keys.is_empty() {
+            self.span(cx, script, Vec::new());
+            return Some(self);
+        }
+        self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
+        self.stage = Stage::Preparing(Preparation::new(script, Vec::new()));
+        self.prepare(cx, redis)
     }
 
     fn on_timer(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
@@ -439,28 +517,7 @@ impl TransactionOp {
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {
             Ok(value) => value,
-            Err(Stop::Aborted(fault)) => {
-                self.script = Some(transaction);
-                return Err(fault);
-            }
-            Err(Stop::Cold) => unreachable!("a batch looks into no collection"),
-            // A retry of the script could begin with another key, and so miss the first result.
-            Err(Stop::Missing(_)) if self.request.request_id.is_some() && layout.partitions > 1 => {
-                return Err(Fault::NotSupported {
-                    what: String::from("a request id on a script that declares none of its keys"),
-                    instead: String::from("declare one in KEYS, or send it without an id"),
-                });
-            }
-            Err(Stop::Unlisted) if cx.view.has_primary() => {
-                // Any key routes the transaction to the primary.
-                transaction.keys.push(transaction.bucket.key(bytes::Bytes::new()));
-                return self.submit(cx, transaction).map(|()| None);
-            }
-            Err(Stop::Unlisted) => return Err(cannot_list()),
-            Err(Stop::Missing(keys)) => {
-                add_missing_keys(&mut transaction, keys, layout.partitions)?;
-                return self.submit(cx, transaction).map(|()| None);
-            }
+            Err(stop) => return self.on_stop(cx, transaction, stop).map(|()| None),
         };
         let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value) };
         let (mut items, mut deletions) = (Vec::new(), Vec::new());
@@ -491,6 +548,48 @@ impl TransactionOp {
         batch::begin_with_deletions(cx, cx.origin_of(self.id, COMMIT), request, deletions)?;
         self.stage = Stage::Committing(Some(result));
         Ok(None)
+    }
+
+    /// Hands on a transaction that could not finish here.
+    fn on_stop(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut transaction: Transaction,
+        stop: Stop,
+    ) -> Result<(), Fault> {
+        let layout = cx.view.layout().expect("the transaction began with a layout");
+        match stop {
+            Stop::Aborted(fault) => {
+                self.script = Some(transaction);
+                Err(fault)
+            }
+            Stop::Cold => unreachable!("a batch looks into no collection"),
+            // A retry of the script could begin with another key, and so miss the first result.
+            Stop::Missing(_) if self.request.request_id.is_some() && layout.partitions > 1 => {
+                Err(Fault::NotSupported {
+                    what: String::from("a request id on a script that declares none of its keys"),
+                    instead: String::from("declare one in KEYS, or send it without an id"),
+                })
+            }
+            Stop::Unlisted if cx.view.has_primary() => {
+                // Any key routes the transaction to the primary.
+                transaction.keys.push(transaction.bucket.key(bytes::Bytes::new()));
+                self.submit(cx, transaction)
+            }
+            Stop::Unlisted => {
+                self.script = Some(transaction);
+                Err(cannot_list())
+            }
+            Stop::Missing(keys) if transaction.listing.is_some() => {
+                transaction.keys.push(keys[0].clone());
+                self.span(cx, transaction, keys);
+                Ok(())
+            }
+            Stop::Missing(keys) => {
+                add_missing_keys(&mut transaction, keys, layout.partitions)?;
+                self.submit(cx, transaction)
+            }
+        }
     }
 
     /// Sends the transaction to the log of its partition.

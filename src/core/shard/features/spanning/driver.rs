@@ -13,11 +13,11 @@ use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::transaction::Arrival;
-use crate::api::{Command, Fault, Op, Outcome, Reply, Request};
+use crate::api::{Command, Fault, FaultReason, Op, Outcome, Reply, Request};
 use crate::causality::Actor;
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::legacy;
-use crate::redis::{Evaluated, Value, receivers};
+use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
 use crate::shard::protocol::steps::{Action, Home, StepReply, Wanted};
@@ -262,7 +262,7 @@ impl SpanningOp {
                     return self.read(cx, reading);
                 };
                 if let Reply::Fault(fault) = &ran.reply
-                    && receivers::uncounted(fault).is_some()
+                    && FaultReason::asks_for_rerun(fault)
                 {
                     return self.end(cx, ran.reply);
                 }
@@ -391,7 +391,7 @@ impl SpanningOp {
         let Some(origin) = self.origin.take() else { return };
         if let Reply::Fault(fault) = &reply
             && fault.outcome() == Outcome::Refused
-            && receivers::uncounted(fault).is_none()
+            && !FaultReason::asks_for_rerun(fault)
         {
             cx.spanning.aborts += 1;
         }

@@ -23,7 +23,7 @@ use crate::shard::calls::{
     CallState, Context, Event, Next, Operation, OperationId, Patience, Stragglers,
 };
 use crate::shard::protocol::survey::Subject;
-use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq, Ticket};
+use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq};
 use crate::shard::replica::Duty;
 use crate::shard::replication::serve::survey::live_keys;
 use crate::shard::view::Demand;
@@ -134,13 +134,13 @@ impl CountOp {
     /// Starts a COUNT request.
     pub(crate) fn begin(
         cx: &mut Context<'_>,
-        ticket: Ticket,
+        origin: Origin,
         request: &Request,
     ) -> Result<(), Fault> {
         let Op::Count { bucket } = request.op else { unreachable!("the caller matched a count") };
         cx.view.require_layout()?;
         let partitions = cx.view.partitions_of(bucket);
-        let (origin, demand) = (Origin::Client(ticket), Demand::of_read(request));
+        let demand = Demand::of_read(request);
         let deadline = Deadline::after(cx.now.mono, request.left_ms);
         let question =
             Question { subject: Subject::Bucket(bucket), partitions: partitions.clone(), demand };

@@ -5,7 +5,7 @@
 //! | a blocking command | one attempt after another ([`plan_attempt`]) |
 //! | without keys | at its coordinator |
 //! | in a convergent bucket | at a replica of each key |
-//! | within one partition | the log of that partition |
+//! | within one partition, unless its coordinator has listed keys | the log of that partition |
 //! | conditional, too large for a batch, or in a linearizable bucket | across partitions |
 //! | with a request id, and deletes | across partitions |
 //! | at a level that asks no majority | a batch, which is atomic but not isolated |
@@ -67,7 +67,7 @@ pub(crate) fn plan_transaction(
         Ok(TransactionPath::Keyless)
     } else if layout.is_convergent(bucket) {
         Ok(TransactionPath::Convergent)
-    } else if !transaction.spans(layout.partitions) {
+    } else if !transaction.spans(layout.partitions) && transaction.listing.is_none() {
         Ok(TransactionPath::Log)
     } else if !layout.is_linearizable(bucket)
         && !Size::of_transaction(transaction).exceeds_batch()

@@ -128,6 +128,7 @@ impl Requests {
         }
         if let Some(Command::Transaction(transaction)) = task.command()
             && transaction.needs_listing
+            && transaction.bucket.is_single_partition()
             && intents.has_open()
         {
             return true;

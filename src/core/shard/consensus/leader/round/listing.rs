@@ -43,7 +43,7 @@ impl Lister {
                 tokens(),
                 Selection { bucket: Some(transaction.bucket.id()), values: true },
             ),
-            listing: Listing { bucket: transaction.bucket, keys: BTreeMap::new() },
+            listing: Listing { bucket: transaction.bucket, keys: BTreeMap::new(), coverage: None },
             bytes: 0,
         })
     }
