@@ -21,7 +21,7 @@ pub const VALUE_BYTES_CEILING: usize = 16 * 1024 * 1024;
 /// also bounds `MSET`, `MULTI` and an atomic `DEL` below feature level 5 and in convergent buckets,
 /// and `MSET` with `allow_mult`. Elsewhere a larger one needs a majority at any level.
 pub const BATCH_KEYS_MAX: usize = 10_000;
-/// The same for the bytes of keys and values. It also bounds a collection that is copied.
+/// The same for the bytes of keys and values.
 pub const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of keys and values that one reply may hold; larger results must be requested in parts.
 pub const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -64,6 +64,13 @@ pub(crate) const TRANSACTION_KEY_BYTES: usize = 1024;
 /// Work after which a script or transaction is aborted, in Lua instructions: at most about 1 s.
 /// Commands, library functions and slow instructions count as several.
 pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
+/// Most commands of a transaction in which `COPY`, `SORT` and the `STORE` commands may do four
+/// times that work. That is enough for about a million members of a sorted set.
+pub(crate) const BULK_COMMANDS_MAX: usize = 16;
+/// The memory from which a read of collections is large, counting 64 bytes for each element and
+/// three times its size. It gets the time of a large script, and is not repeated on another
+/// replica. One that would need more than the node has for data is refused.
+pub(crate) const LARGE_READ_BYTES: usize = 16 * 1024 * 1024;
 /// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
 /// bytes besides its name. Across partitions only matching keys count, up to half of a shard's
 /// memory. Beyond that, nothing is applied.
@@ -551,7 +558,7 @@ pub(crate) const SPANNING_QUEUE_MS_MAX: u64 = 120_000;
 /// gets up to 150 seconds more.
 pub(crate) const SPANNING_TIMEOUT_MS: u64 = 10_000;
 /// Bytes of keys, values and pages that a transaction across partitions may read. The collections
-/// that it moves to another partition may have [`BATCH_BYTES_MAX`].
+/// that it moves to another partition may have [`TRANSACTION_BYTES_MAX`].
 pub(crate) const SPANNING_READ_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// How long a replica that has lost its data delays quorum writes that need it, in milliseconds.
 /// From feature level 6 on, it does so until it has rebuilt their partition.

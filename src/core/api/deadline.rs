@@ -7,7 +7,7 @@
 //!    no monotonic clock, so a message carries the remaining milliseconds.
 //! 3. A stage may end earlier, to leave time for a fallback or for its refusal to return.
 //! 4. Three kinds of work get more time: [each round](Deadline::for_next_round) of a transaction
-//!    across partitions, a [large script](Deadline::for_large_script), and
+//!    across partitions, a [large script, listing or read](Deadline::for_large_script), and
 //!    [each page](Deadline::for_next_page) of a split collection.
 //!
 //! When to ask another replica within this time is decided in `shard/calls/patience.rs`.

@@ -139,6 +139,15 @@ pub(crate) fn encode_members(kind: Kind, members: &BTreeMap<Bytes, Bytes>) -> By
     payload.into()
 }
 
+/// The payload of a set of these members, which are distinct and in ascending order.
+pub(crate) fn encode_set(members: &[Bytes]) -> Bytes {
+    let mut payload = Vec::with_capacity(members.iter().map(|name| part_bytes(name)).sum());
+    for name in members {
+        put_part(&mut payload, name);
+    }
+    payload.into()
+}
+
 /// A value as protocols other than RESP show it: a string as it is, a hash, sorted set or stream as
 /// a JSON object, and a set or list as a JSON array. Bytes that are not UTF-8 stay as they are, so
 /// nothing is lost. The head of a paged collection, which has none of its members, is `null`.

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Meter;
+use super::{BulkBudget, Meter};
 use crate::api::Fault;
 use crate::api::collection::paged::{Cell, Changes, Miss, PageSource, Paged, Place};
 use crate::api::collection::sorted_set::{BY_NAME, BY_SCORE, Member};
@@ -28,6 +28,7 @@ pub(super) struct Loader<'k> {
     pub(super) source: Option<&'k mut PageSource<'k>>,
     /// Set once an operation has lacked a page.
     pub(super) miss: Option<Miss>,
+    pub(super) budget: BulkBudget,
 }
 
 /// An open collection. One that does not exist has empty trees.
@@ -35,6 +36,7 @@ pub(super) struct Cursor<'a> {
     pub(super) trees: &'a mut Paged,
     pub(super) source: &'a mut PageSource<'a>,
     pub(super) miss: &'a mut Option<Miss>,
+    budget: &'a mut BulkBudget,
     pub(super) meter: Meter,
     /// The longest key or value that a pair may have.
     pub(super) part_bytes_max: u64,
@@ -49,14 +51,14 @@ impl Loader<'_> {
         (meter, part_bytes_max): (Meter, u64),
         work: impl FnOnce(&mut Cursor<'_>) -> R,
     ) -> R {
-        let (Self { source, miss }, paying) = (self, meter.clone());
+        let (Self { source, miss, budget }, paying) = (self, meter.clone());
         let source = &mut |id| {
             let page = source.as_mut().map_or(Err(Miss::Cold), |source| source(id));
             let bytes = page.iter().flatten().map(|it| it.bytes().len()).sum::<usize>();
             let paid = paying.spend(PAGE_STEPS + (bytes / PAGE_BYTES_PER_STEP) as u64);
             if paid.is_ok() { page } else { Err(Miss::Limit) }
         };
-        work(&mut Cursor { trees, source, miss, meter, part_bytes_max, is_changed: false })
+        work(&mut Cursor { trees, source, miss, budget, meter, part_bytes_max, is_changed: false })
     }
 }
 
@@ -114,7 +116,11 @@ impl Cursor<'_> {
 
     /// The pairs with these ranks, as far as they exist.
     pub(super) fn range(&mut self, tree: Tree, ranks: Range<usize>) -> Result<Vec<Pair>, Fault> {
-        self.meter.afford(ranks.end.min(self.len(tree)).saturating_sub(ranks.start))?;
+        let count = ranks.end.min(self.len(tree)).saturating_sub(ranks.start);
+        self.meter.afford(count)?;
+        if !self.admit(count, count * self.trees.mean_pair_bytes())? {
+            return Ok(Vec::new());
+        }
         let pairs = self.run((SEEK_STEPS, 0), |trees, source| trees.range(source, tree, ranks))?;
         self.meter.visit(pairs.len())?;
         Ok(pairs)
@@ -126,7 +132,19 @@ impl Cursor<'_> {
 
     /// The inline form of the whole collection.
     pub(super) fn inline(&mut self) -> Result<Bytes, Fault> {
+        if !self.admit(0, self.trees.bytes())? {
+            return Ok(Bytes::new());
+        }
         self.run((SEEK_STEPS, self.trees.bytes()), Paged::inline)
+    }
+
+    /// Whether so much may be read now. If not, the run is doomed, as by a cold page.
+    fn admit(&mut self, elements: usize, bytes: usize) -> Result<bool, Fault> {
+        let is_admitted = self.trees.head().is_none() || self.budget.admit_read(elements, bytes)?;
+        if !is_admitted {
+            *self.miss = Some(Miss::Cold);
+        }
+        Ok(is_admitted)
     }
 
     /// Adds a key or replaces its value. Returns the old value.

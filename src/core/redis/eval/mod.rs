@@ -11,6 +11,7 @@
 //! the same request through every protocol and version.
 
 pub(super) mod bits;
+mod bulk;
 mod collections;
 mod cursor;
 #[cfg(test)]
@@ -51,6 +52,7 @@ use crate::limits::{
     TRANSACTION_OUTPUT_BYTES_MAX, TURN_STEPS,
 };
 use crate::time::Now;
+pub(crate) use bulk::BulkBudget;
 use cursor::Cursor;
 pub(crate) use keyspace::meter::Meter;
 pub(crate) use keyspace::stored::{Effect, Stored};
@@ -71,7 +73,7 @@ pub(crate) enum Stop {
     Missing(Vec<Key>),
     /// It needs the listing of its bucket.
     Unlisted,
-    /// It needs pages that are not in memory.
+    /// It needs pages that are not in memory, or more than its [`BulkBudget`] admits yet.
     Cold,
 }
 
@@ -167,8 +169,12 @@ fn run_statements(keyspace: &mut Keyspace<'_>, transaction: &Transaction) -> Res
         let command = commands::find(arguments.at(0)).ok_or_else(|| unknown(arguments))?;
         keyspace.statement = results.len();
         keyspace.cached_script.clone_from(&statement.script);
-        let mut result =
-            run_command(keyspace, command, arguments).map_err(|it| with_advice(it, command))?;
+        let result = if bulk::is_bulk(command, transaction) {
+            keyspace.run_in_bulk(|keyspace| run_command(keyspace, command, arguments))
+        } else {
+            run_command(keyspace, command, arguments)
+        };
+        let mut result = result.map_err(|it| with_advice(it, command))?;
         if transaction.wait.is_some() && matches!(result, Value::Null | Value::NullArray) {
             result = blocking::blocked(keyspace, arguments);
         }
@@ -226,7 +232,9 @@ fn with_advice(fault: Fault, command: &Command) -> Fault {
         (streams::COMMANDS, Kind::Stream),
     ];
     let family = families.iter().find(|(rows, _)| rows.iter().any(|row| row.name == command.name));
-    if let (Some((_, kind)), Fault::Rejected(Rejection::Aborted { reason })) = (family, &fault) {
+    if let (Some((_, kind)), Fault::Rejected(Rejection::Aborted { reason })) = (family, &fault)
+        && !reason.contains(kind.ranged_command())
+    {
         return aborted(format!("{reason}; work in parts, with {}", kind.ranged_command()));
     }
     fault

@@ -8,6 +8,7 @@ use super::collections::{MEMBERS, count, length, look, pick, pick_count, remove}
 use super::scans::scan;
 use super::{Keyspace, Outcome};
 use crate::api::collection::Kind::Set;
+use crate::api::collection::encode_set;
 use crate::api::convergent::Edit;
 use crate::hash::Key;
 use crate::ordering::OrderBy;
@@ -36,7 +37,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key [key ...]", "returns the members of the first set that the others lack"),
     write("sdiffstore", -3, |keyspace, it| store(keyspace, it, Operator::Difference))
         .keys(1, -1, 1)
-        .says("destination key [key ...]", "stores the result of SDIFF, within a partition"),
+        .says("destination key [key ...]", "stores the result of SDIFF"),
     read("sinter", -2, |keyspace, it| list(keyspace, it, Operator::Intersection))
         .keys(1, -1, 1)
         .says("key [key ...]", "returns the members that all sets have"),
@@ -45,7 +46,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("numkeys key [key ...] [LIMIT limit]", "counts the members that all sets have"),
     write("sinterstore", -3, |keyspace, it| store(keyspace, it, Operator::Intersection))
         .keys(1, -1, 1)
-        .says("destination key [key ...]", "stores the result of SINTER, within a partition"),
+        .says("destination key [key ...]", "stores the result of SINTER"),
     read("sismember", 3, contains).says("key member", "returns whether a set has a member"),
     read("smembers", 2, members).says("key", "returns all members"),
     read("smismember", -3, contains_many)
@@ -65,7 +66,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
         .says("key [key ...]", "returns the members of any of the sets"),
     write("sunionstore", -3, |keyspace, it| store(keyspace, it, Operator::Union))
         .keys(1, -1, 1)
-        .says("destination key [key ...]", "stores the result of SUNION, within a partition"),
+        .says("destination key [key ...]", "stores the result of SUNION"),
 ];
 
 fn members(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
@@ -150,10 +151,13 @@ fn list(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, operator: Operato
 }
 
 fn store(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, operator: Operator) -> Outcome {
+    for index in (2..arguments.len()).filter(|_| matches!(operator, Operator::Union)) {
+        let key = arguments.key(index)?;
+        length(keyspace, (&key, Set))?;
+        keyspace.check_copy(&key)?;
+    }
     let members = combine(keyspace, (arguments, 2..arguments.len()), operator)?;
-    let key = arguments.key(1)?;
-    keyspace.take(&key);
-    add_all(keyspace, &key, members).map(Value::count)
+    keyspace.store_collection(&arguments.key(1)?, Set, encode_set(&members), members.len())
 }
 
 fn count_intersection(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {

@@ -100,6 +100,11 @@ shared_state! {
 }
 
 impl Context<'_> {
+    /// The memory that all shards of this node have for data, in bytes.
+    pub(crate) fn node_memory(&self) -> usize {
+        self.memory.0.saturating_mul(self.partitions.shards().into())
+    }
+
     /// Times the disk, and schedules an anti-entropy round if anything was put.
     pub(crate) fn end_step(&mut self) {
         self.time_disk();

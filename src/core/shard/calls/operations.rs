@@ -130,6 +130,11 @@ impl OperationId {
         CallId::new(shard, self.0 << INDEX_BITS | u64::from(request_index))
     }
 
+    /// Whether these are two different calls of one operation.
+    pub(crate) fn are_sibling_calls(one: CallId, other: CallId) -> bool {
+        one != other && one.0 >> INDEX_BITS == other.0 >> INDEX_BITS
+    }
+
     /// Splits a call id into its operation and request index.
     pub(crate) fn of_call(call: CallId) -> (Self, u16) {
         let request_index = call.0 & u64::from(u16::MAX);

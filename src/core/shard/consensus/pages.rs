@@ -38,11 +38,18 @@ pub(super) struct ColdPages {
     pub(super) bytes: usize,
     /// Whether the request waits for the repair of a corrupt page.
     pub(super) awaits_repair: bool,
+    /// Whether the request has turned out to be a large read, which the leader announces.
+    pub(super) is_large: bool,
 }
 
 impl ColdPages {
     pub(super) fn is_waiting(&self) -> bool {
         !self.wanted.is_empty()
+    }
+
+    /// A run has ended for lack of pages. If none is cold, its budget has held them back.
+    pub(super) fn on_cold_run(&mut self) {
+        self.is_large |= !self.is_waiting();
     }
 
     /// Reads the record of a page or a patch for a run, and notes it if it is cold.

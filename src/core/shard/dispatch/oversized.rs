@@ -21,7 +21,7 @@ pub(super) fn check(cx: &Context<'_>, layout: &Layout, op: &Op) -> Result<(), Fa
         return Err(size.refusal());
     }
     let needed = size.keys * TRANSACTION_KEY_BYTES + size.bytes;
-    let memory = cx.memory.0.saturating_mul(cx.partitions.shards().into());
+    let memory = cx.node_memory();
     if needed > memory {
         let text = format!(
             "the request needs about {needed} bytes of memory, and this node has {memory} for \

@@ -140,6 +140,10 @@ impl Paged {
         self.head.inline_bytes(self.kind)
     }
 
+    pub(crate) fn mean_pair_bytes(&self) -> usize {
+        self.head.bytes / self.head.lengths.iter().sum::<usize>().max(1)
+    }
+
     /// The number of keys that are less than this one.
     pub(crate) fn rank(
         &mut self,
@@ -178,7 +182,7 @@ impl Paged {
         tree: Tree,
         ranks: Range<usize>,
     ) -> Result<Vec<Pair>, Miss> {
-        let mut pairs = Vec::new();
+        let mut pairs = Vec::with_capacity(self.clamp(tree, ranks.clone()).len());
         let mut read = |leaf: &Page, cells: Range<usize>| leaf.append_pairs(cells, &mut pairs);
         self.visit_tree(source, tree, ranks, &mut read)?;
         Ok(pairs)

@@ -9,9 +9,10 @@ use crate::api::collection::sorted_set::{BY_SCORE, Member};
 use crate::api::collection::{Kind, list};
 use crate::hash::Key;
 use crate::limits::KEY_BYTES_MAX;
+use crate::limits::TRANSACTION_BYTES_MAX;
 use crate::redis::commands::{Command, read, write};
 use crate::redis::eval::collections::MEMBERS;
-use crate::redis::eval::{Keyspace, Outcome, Stored};
+use crate::redis::eval::{BulkBudget, Keyspace, Outcome, Stored};
 use crate::redis::numbers::double;
 use crate::redis::{Arguments, Refusal, Value, error, syntax_error};
 
@@ -98,14 +99,11 @@ fn sort(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Outcome {
     let Some(index) = options.store_at else {
         return Ok(Value::Array(results.iter().map(|it| Value::optional(it.as_ref())).collect()));
     };
-    let key = arguments.key(index)?;
-    keyspace.take(&key);
-    keyspace.open(&key, Kind::List, |stored| {
-        for (rank, result) in results.into_iter().enumerate() {
-            stored.insert_at(list::ELEMENTS, rank, &list::pair(result.unwrap_or_default()))?;
-        }
-        Ok(Value::count(stored.len(list::ELEMENTS)))
-    })
+    let elements: Vec<Bytes> = results.into_iter().map(Option::unwrap_or_default).collect();
+    // GET can name one long value for every element.
+    let (length, bytes) = (elements.len(), elements.iter().map(Bytes::len).sum());
+    BulkBudget::default().check_copy(Kind::List, bytes, TRANSACTION_BYTES_MAX)?;
+    keyspace.store_collection(&arguments.key(index)?, Kind::List, list::encode(elements), length)
 }
 
 fn elements(keyspace: &mut Keyspace<'_>, key: &Key) -> Result<Vec<Bytes>, Refusal> {

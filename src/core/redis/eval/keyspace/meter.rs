@@ -15,22 +15,31 @@ const MEMBER_STEPS: u64 = 4;
 /// Counts the work of a transaction in steps. A step takes about as long as one Lua instruction.
 /// Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Meter(Rc<Cell<u64>>);
+pub(crate) struct Meter {
+    steps: Rc<Cell<u64>>,
+    /// Work is divided by 2 to this power before it counts.
+    discount_bits: u32,
+}
 
 impl Meter {
+    /// Makes this meter and its later clones count a quarter of their work, or all of it again.
+    pub(super) fn set_discount(&mut self, has_discount: bool) {
+        self.discount_bits = if has_discount { 2 } else { 0 };
+    }
+
     pub(in crate::redis::eval) fn set(&self, steps: u64) {
-        self.0.set(steps);
+        self.steps.set(steps);
     }
 
     pub(crate) fn steps(&self) -> u64 {
-        self.0.get()
+        self.steps.get()
     }
 
     /// Counts work, and fails once there has been too much.
     #[inline]
     pub(in crate::redis) fn spend(&self, steps: u64) -> Result<(), Fault> {
-        let total = self.0.get().saturating_add(steps);
-        self.0.set(total);
+        let total = self.steps.get().saturating_add(steps >> self.discount_bits);
+        self.steps.set(total);
         if total > TRANSACTION_STEPS_MAX { Err(Self::exhausted()) } else { Ok(()) }
     }
 

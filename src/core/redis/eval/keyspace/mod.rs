@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::cursor::Loader;
 use super::keys::listing::Listed;
-use super::{Cursor, Effect, Meter, Stop, Stored};
+use super::{BulkBudget, Cursor, Effect, Meter, Stop, Stored};
 use crate::api::access::scope::AccessScope;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::{PageSource, Paged};
@@ -34,7 +34,7 @@ use crate::ordering::SmallMap;
 use crate::redis::notifications::KeyEvent;
 use crate::redis::receivers::Audience;
 use crate::redis::trace::Trace;
-use crate::redis::{Arguments, Refusal, aborted, pubsub};
+use crate::redis::{Arguments, Refusal, Value, aborted, pubsub};
 use journal::{Edit, Journal, state_of};
 use stored::Data;
 
@@ -177,6 +177,12 @@ impl<'k> Keyspace<'k> {
     /// Lets it read the pages of collections.
     pub(crate) fn with_pages(mut self, source: &'k mut PageSource<'k>) -> Self {
         self.pages.source = Some(source);
+        self
+    }
+
+    /// Limits how much of large collections the run reads.
+    pub(crate) fn with_budget(mut self, budget: BulkBudget) -> Self {
+        self.pages.budget = budget;
         self
     }
 
@@ -466,19 +472,53 @@ impl<'k> Keyspace<'k> {
         result
     }
 
+    /// Runs a command that builds a whole collection, and may do more work than others.
+    pub(super) fn run_in_bulk(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<Value, Fault>,
+    ) -> Result<Value, Fault> {
+        self.meter.set_discount(true);
+        let result = run(self);
+        self.meter.set_discount(false);
+        // The further work must not pile up values that can never be stored.
+        if self.steps() > TRANSACTION_STEPS_MAX / 4 {
+            self.check_size()?;
+        }
+        result
+    }
+
+    /// Fails if the value of a key is too large to be stored a second time.
+    pub(super) fn check_copy(&mut self, key: &Key) -> Result<(), Fault> {
+        let Some(stored) = self.get(key) else { return Ok(()) };
+        let (kind, bytes) = (stored.kind(), stored.bytes());
+        self.pages.budget.check_copy(kind, bytes, self.limit(TRANSACTION_BYTES_MAX))
+    }
+
+    /// Replaces a key by the inline form of a collection of `length` elements, and returns that
+    /// number. This is much faster than inserting them one by one.
+    pub(super) fn store_collection(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        inline: Bytes,
+        length: usize,
+    ) -> Result<Value, Refusal> {
+        self.take(key);
+        if length > 0 {
+            self.pages.budget.check_copy(kind, inline.len(), self.limit(TRANSACTION_BYTES_MAX))?;
+            self.meter.visit(length)?;
+            self.meter.spend_on(2 * inline.len())?;
+            self.set_inline(key, kind, inline, 0)?;
+        }
+        Ok(Value::count(length))
+    }
+
     /// A copy of a value that shares no pages with it.
     pub(super) fn duplicate(&mut self, key: &Key) -> Result<Option<Stored>, Refusal> {
         let Some(stored) = self.get(key) else { return Ok(None) };
         let (kind, bytes, expiry_ms) = (stored.kind(), stored.bytes(), stored.expiry_ms);
         let page_bytes = self.environment.page_bytes.filter(|_| kind != Kind::String);
-        if bytes > BATCH_BYTES_MAX {
-            let reason = format!(
-                "the value has {bytes} bytes, and at most {BATCH_BYTES_MAX} can be copied; work in \
-                 parts, with {}",
-                kind.ranged_command()
-            );
-            return Err(aborted(reason).into());
-        }
+        self.check_copy(key)?;
         // A collection may have about as many members as bytes.
         self.meter.spend(if kind == Kind::String { 0 } else { bytes as u64 / 2 })?;
         self.meter.spend_on(bytes)?;

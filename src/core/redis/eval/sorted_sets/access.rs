@@ -10,7 +10,6 @@ use crate::api::collection::Kind::SortedSet;
 use crate::api::collection::sorted_set::{self, BY_NAME, BY_SCORE, Member, NEXT_NAME, TREES};
 use crate::api::collection::{Score, Tree};
 use crate::hash::Key;
-use crate::redis::Value;
 use crate::redis::eval::{Cursor, Keyspace, Meter, Outcome};
 
 /// The steps for bringing one member into order with others.
@@ -103,17 +102,8 @@ fn clear_if_empty(set: &mut Cursor<'_>, tree: Tree) -> Result<bool, Fault> {
 
 /// Replaces a key of any type by these distinct members, and returns their number.
 pub(super) fn replace(keyspace: &mut Keyspace<'_>, key: &Key, members: &[Member]) -> Outcome {
-    let meter = keyspace.meter();
-    keyspace.take(key);
-    keyspace.open(key, SortedSet, |set| {
-        for tree in TREES {
-            spend_on_sorting(&meter, members)?;
-            for (key, value) in sorted_set::pairs(tree, members) {
-                set.insert(tree, key, value)?;
-            }
-        }
-        Ok(Value::count(members.len()))
-    })
+    spend_on_sorting(&keyspace.meter(), members)?;
+    keyspace.store_collection(key, SortedSet, sorted_set::encode(members), members.len())
 }
 
 pub(super) fn spend_on_sorting(meter: &Meter, members: &[Member]) -> Result<(), Fault> {

@@ -70,8 +70,11 @@ pub(super) fn store(
     arguments: Arguments<'_>,
     operator: Operator,
 ) -> Outcome {
-    let members =
-        Combination::parse(keyspace, arguments, operator, Output::Store)?.run(keyspace)?;
+    let combination = Combination::parse(keyspace, arguments, operator, Output::Store)?;
+    if matches!(operator, Operator::Union) {
+        combination.sources.iter().try_for_each(|source| keyspace.check_copy(&source.key))?;
+    }
+    let members = combination.run(keyspace)?;
     access::replace(keyspace, &arguments.key(1)?, &members)
 }
 

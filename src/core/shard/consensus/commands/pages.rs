@@ -106,6 +106,9 @@ pub(crate) fn read_contents(
         if bytes > WHOLE_COLLECTION_BYTES_MAX {
             return Err(Fault::collection_too_large(paged.kind(), bytes).into());
         }
+        if !workspace.budget.admit_read(0, bytes)? {
+            return Err(Stop::Cold);
+        }
         workspace.steps += (bytes / STEP_BYTES) as u64;
         entry.payload = paged.inline(&mut |id| workspace.page(store, id))?;
     }

@@ -60,6 +60,7 @@ pub(crate) fn run(
     let mut keyspace = workspace
         .load(*environment, transaction.keys.iter(), true)
         .with_pages(source)
+        .with_budget(workspace.budget)
         .with_buckets(&buckets)
         .with_keys(undeclared);
     let value = eval::run(&mut keyspace, transaction);

@@ -27,7 +27,7 @@ use crate::limits::{BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LINK_FRAME_BYTES_MAX}
 use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::aborted;
-use crate::redis::eval::{Effect, Environment, Keyspace, Stored};
+use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stored};
 use crate::redis::notifications::KeyEvent;
 use crate::shard::consensus::page_cache::WrittenPages;
 use crate::shard::protocol::ReplicaItem;
@@ -91,6 +91,8 @@ pub(crate) struct Workspace {
     pub(super) bytes: usize,
     /// The work of transactions.
     pub(crate) steps: u64,
+    /// What the current command may read of large collections.
+    pub(crate) budget: BulkBudget,
     pub(super) adds: bool,
     pub(crate) room: Room,
     /// The keys that the current command writes without reading them, sorted. Such writes rank like

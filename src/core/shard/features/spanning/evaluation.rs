@@ -9,13 +9,15 @@ use super::fetches::Fetches;
 use super::scouting::{Reach, guess_keys};
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
-use crate::api::{Capability, Command, FaultReason, Page, Reply, Transaction};
+use crate::api::{Capability, Command, Fault, FaultReason, Page, Reply, Transaction};
 use crate::hash::{Key, PartitionId, Token};
-use crate::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES};
-use crate::redis::eval::{Effect, Environment, Keyspace, Stop, typed};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BATCH_BYTES_MAX, COLLECTION_PAGE_BYTES, TRANSACTION_BYTES_MAX,
+};
+use crate::redis::eval::{BulkBudget, Effect, Environment, Keyspace, Stop, typed};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::has_only_scripts;
-use crate::redis::{Evaluated, aborted, cannot_list, eval};
+use crate::redis::{Evaluated, cannot_list, eval};
 use crate::shard::calls::Context;
 use crate::shard::consensus::answer_too_long;
 use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
@@ -70,6 +72,22 @@ impl Plan {
 
     pub(super) fn writes(&self) -> bool {
         self.shares.values().flat_map(|share| share.uses.values()).any(|used| used.change.is_some())
+    }
+
+    /// Fails if the moved collections and the other writes are too large together. The margin is
+    /// for the inner pages of trees.
+    fn check_size(&self) -> Result<(), Fault> {
+        let uses = || self.shares.values().flat_map(|share| share.uses.values());
+        let values = uses().map(|used| match &used.change {
+            Some(Change::Store { value, .. }) => value.payload.len(),
+            Some(Change::Delete) | None => 0,
+        });
+        let bytes: usize =
+            values.chain(self.shares.values().map(|share| share.pages.bytes())).sum();
+        if bytes > TRANSACTION_BYTES_MAX + BATCH_BYTES_MAX {
+            return Err(Fault::BatchTooLarge { keys: uses().count() as u64, bytes: bytes as u64 });
+        }
+        Ok(())
     }
 
     /// Makes a key take part, whatever it holds.
@@ -201,6 +219,7 @@ impl Run<'_, '_> {
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)
+            .with_budget(BulkBudget::new(self.cx.node_memory(), true))
             .with_reruns(may_rerun)
             .with_events(self.cx.partitions.stream.wants_key_events);
         let result = run_command(&mut keyspace, command, fetches);
@@ -226,6 +245,9 @@ impl Run<'_, '_> {
                 Err(Stop::Cold) => {}
                 Err(stop) => return Err(stop),
             }
+        }
+        if self.moved_bytes > BATCH_BYTES_MAX {
+            plan.check_size()?;
         }
         if self.cold.is_empty() { Ok(plan) } else { Err(Stop::Cold) }
     }
@@ -264,13 +286,8 @@ impl Run<'_, '_> {
     fn copy(&mut self, mut collection: Paged) -> Result<Paged, Stop> {
         let kind = collection.kind();
         self.moved_bytes += collection.bytes();
-        if self.moved_bytes > BATCH_BYTES_MAX {
-            return Err(Stop::Aborted(aborted(format!(
-                "at most {BATCH_BYTES_MAX} bytes can move to another partition; give both keys one \
-                 {{tag}}, or work in parts, with {}",
-                kind.ranged_command()
-            ))));
-        }
+        let budget = BulkBudget::new(self.cx.node_memory(), true);
+        budget.check_copy(kind, self.moved_bytes, TRANSACTION_BYTES_MAX)?;
         let inline = collection.inline(&mut |id| self.fetches.page(id, &mut self.cold))?;
         Ok(Paged::open(kind, inline, self.page_bytes).into_new())
     }

@@ -1,4 +1,5 @@
-//! Gives a script more time once it has found more keys than a batch may have.
+//! Gives a request more time once it turns out to be large: a script that has found more keys than
+//! a batch may have, or a command that is about to read much of a collection.
 //!
 //! Reading those keys and running the script can take seconds, in which the leader is silent. So
 //! the leader tells the coordinator to wait, and the other replicas not to take over. A request
@@ -8,6 +9,7 @@ use super::{Caller, Waiter};
 use crate::api::size::Size;
 use crate::api::{Capability, RequestId};
 use crate::limits::{BATCH_KEYS_MAX, TURN_STEPS};
+use crate::shard::calls::OperationId;
 use crate::shard::consensus::env::Env;
 use crate::shard::protocol::consensus::{Ballot, Body, Done, Job};
 use crate::time::Mono;
@@ -32,15 +34,22 @@ impl LargeScripts {
         now < self.busy_until
     }
 
-    /// Whether a job is a coordinator's retry of a prolonged script. The retry must not run,
-    /// because the first attempt could outlast its result and apply the script again.
-    pub(crate) fn repeats_prolonged(&self, job: &Job) -> bool {
-        job.is_retry && job.has_node_id() && self.prolonged.iter().any(|(_, id)| *id == job.id)
+    /// Whether a request is a coordinator's repeat of a prolonged one, and so must not run. A read
+    /// would do its work twice. The first attempt of a write could outlast the result of the
+    /// repeat, and be applied again.
+    pub(crate) fn repeats_prolonged(&self, Waiter { job, caller, .. }: &Waiter) -> bool {
+        self.prolonged.iter().any(|(first, id)| {
+            if job.task.is_write() {
+                job.is_retry && job.has_node_id() && *id == job.id
+            } else {
+                first.node == caller.node && OperationId::are_sibling_calls(first.call, caller.call)
+            }
+        })
     }
 
-    /// Extends the deadline of a request that must run again, if the request is a large script.
+    /// Extends the deadline of a request that must run again, if the request is large.
     pub(crate) fn prolong(&mut self, env: &mut Env<'_, '_>, waiter: &mut Waiter, ballot: Ballot) {
-        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none()
+        if waiter.job.task.keys().nth(BATCH_KEYS_MAX).is_none() && !waiter.pages.is_large
             || !env.cx.view.supports(Capability::BusyLeaders)
         {
             return;

@@ -8,14 +8,16 @@ use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
 use crate::api::transaction::Wait;
-use crate::api::{Capability, Command, Fault, InternalReply, Reply, RequestId, Transaction};
+use crate::api::{
+    Capability, Command, Fault, FaultReason, InternalReply, Reply, RequestId, Transaction,
+};
 use crate::causality::{NodeId, Object, reconcile};
 use crate::hash::Key;
 use crate::limits::{BATCH_KEYS_MAX, LOG_SLOT_BYTES, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
-use crate::redis::eval::{Environment, Stop};
+use crate::redis::eval::{BulkBudget, Environment, Stop};
 use crate::redis::notifications::KeyEvent;
 use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
 use crate::redis::{Evaluated, Value, receivers};
@@ -323,8 +325,13 @@ impl<'a> Evaluation<'a> {
         let workspace = &mut self.workspace;
         if let Command::GetContents { key } | Command::GetSearchable { key } = command {
             let is_for_search = matches!(command, Command::GetSearchable { .. });
+            workspace.budget = BulkBudget::new(env.cx.node_memory(), pages.is_large);
             let store = &mut |id| env.read_page(pages, id);
-            Some(commands::read_contents(workspace, store, key, is_for_search))
+            let result = commands::read_contents(workspace, store, key, is_for_search);
+            if matches!(result, Err(Stop::Cold)) {
+                pages.on_cold_run();
+            }
+            Some(result)
         } else if let Command::GetPart(download) = command {
             // A check must see the stored records, and an export should not fill the cache.
             let store = &mut |id| read_page(&mut |id| pages.read(env, id), id);
@@ -365,6 +372,7 @@ impl<'a> Evaluation<'a> {
             self.workspace.time_us =
                 env.cx.clocks.script_time_us(env.cx.now, transaction.statements.len());
         }
+        self.workspace.budget = BulkBudget::new(env.cx.node_memory(), pages.is_large);
         let env = RefCell::new(env);
         let read_late = &mut |key: &Key| {
             let may_read = key.token.partition(quorums.partitions) == partition
@@ -394,19 +402,40 @@ impl<'a> Evaluation<'a> {
         );
         self.workspace.blind.clear();
         match result {
-            Ok(reply) => return Some(reply),
-            Err(Stop::Aborted(fault)) => return Some(Reply::Fault(fault)),
+            Ok(reply) => Some(reply),
+            Err(stop) => Self::on_stop(&env.borrow(), stop, transaction, environment, pages),
+        }
+    }
+
+    /// Prepares the next run of a transaction that has no result, or returns its reply.
+    fn on_stop(
+        env: &Env<'_, '_>,
+        stop: Stop,
+        transaction: &mut Transaction,
+        environment: &mut Option<Environment>,
+        pages: &mut ColdPages,
+    ) -> Option<Reply> {
+        let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
+        match stop {
+            Stop::Aborted(fault) => return Some(Reply::Fault(fault)),
             // Waiting for the disk is not the script's work, and takes time.
-            Err(Stop::Cold) => *environment = None,
-            Err(Stop::Unlisted) => transaction.needs_listing = true,
-            Err(Stop::Missing(keys))
+            Stop::Cold => {
+                *environment = None;
+                pages.on_cold_run();
+                // The reply would be too long for a run, whose commands would then be repeated.
+                if pages.is_large && transaction.is_run() {
+                    return Some(Reply::Fault(FaultReason::RunTooLong.into_fault()));
+                }
+            }
+            Stop::Unlisted => transaction.needs_listing = true,
+            Stop::Missing(keys)
                 if keys[0].token.partition(quorums.partitions) != partition
                     && view.supports(Capability::SpanningTransactions) =>
             {
                 let keys = transaction.keys.iter().cloned().chain(keys).collect();
                 return Some(Reply::Internal(InternalReply::NeedsPartitions(keys)));
             }
-            Err(Stop::Missing(keys)) => {
+            Stop::Missing(keys) => {
                 if let Err(fault) = add_missing_keys(transaction, keys, quorums.partitions) {
                     return Some(Reply::Fault(fault));
                 }

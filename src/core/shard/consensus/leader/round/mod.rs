@@ -195,7 +195,7 @@ impl Round {
             let is_late = caller.deadline.has_passed(env.now())
                 || waiter.is_too_late_to_propose(env.now(), round_trip_ms)
                     && !evaluation.has_result(&waiter);
-            let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter.job) {
+            let result = if is_late || requests.large_scripts.repeats_prolonged(&waiter) {
                 Err(term.too_slow(env))
             } else {
                 evaluation.run(env, &mut waiter, &self.corrupt, requests)
