@@ -60,6 +60,8 @@ const CALL_BYTES: usize = 512;
 const ENCODED_BYTES: usize = 64 * 1024;
 /// The retry-after hint for a read refused for lack of reply memory, in milliseconds.
 const PRESSURE_RETRY_MS: u32 = 1_000;
+/// The expected bytes of the replies that one call may have in flight under memory pressure.
+const PRESSURE_REPLY_BYTES: usize = CONNECTION_REPLY_BYTES_MAX / REQUESTS_FIRST;
 /// The initial output buffer size for pipelined calls, enough for a typical pipeline's replies.
 const PIPELINE_BYTES: usize = 4 * 1024;
 
@@ -94,6 +96,8 @@ pub(crate) struct Client {
     memory: Memory,
     /// The memory for clients is used up.
     is_memory_full: bool,
+    /// The memory for all clients, in bytes.
+    budget_bytes: usize,
     reader: Reader,
     /// The total bytes received while the client was [stuck](Reader::Stuck).
     read_ahead_bytes: u64,
@@ -128,7 +132,7 @@ enum Stall {
 enum Memory {
     /// No pressure: only the per-connection limits apply.
     Ample,
-    /// Under pressure: one request at a time, and none while a reply is unread.
+    /// Under pressure: one call at a time, and none while a reply is unread.
     Short,
     /// A reply did not fit, or would not: no requests are submitted until the pressure ends.
     Gone,
@@ -185,6 +189,7 @@ impl Client {
             stall: None,
             memory: Memory::Ample,
             is_memory_full: false,
+            budget_bytes: usize::MAX,
             reader: Reader::Reading,
             read_ahead_bytes: 0,
             received_bytes: 0,
@@ -543,6 +548,7 @@ impl Client {
                 has_input = false;
                 continue;
             };
+            Pipeline::refuse_if_oversized(&mut call, self.budget_bytes);
             if self.is_memory_full {
                 Pipeline::refuse_if_many_keys(&mut call, PRESSURE_RETRY_MS);
             }
@@ -703,6 +709,14 @@ impl Client {
             && (self.pipeline.held_bytes() > 0 || input_bytes > PRESSURE_READ_BYTES)
     }
 
+    /// Whether the oldest call may send another request under memory pressure. A call with many
+    /// keys may be the cause of that pressure, which then lasts until the call ends.
+    fn may_continue_call(&self) -> bool {
+        self.pipeline.oldest_has_request()
+            && self.outgoing.is_empty()
+            && (self.requests.len() + 1) * self.reply_bytes <= PRESSURE_REPLY_BYTES
+    }
+
     /// Submits the requests that the pipeline allows. Returns the limit that stopped it, if any.
     fn submit_requests(
         &mut self,
@@ -721,7 +735,7 @@ impl Client {
             let gives_up = self.memory == Memory::Gone && self.would_deadlock();
             let is_held_back = match self.memory {
                 Memory::Ample => false,
-                Memory::Short => is_busy,
+                Memory::Short => is_busy && !self.may_continue_call(),
                 Memory::Gone => !gives_up,
             };
             if is_held_back {

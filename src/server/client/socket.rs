@@ -315,6 +315,7 @@ impl Shell {
             client.use_tokens(tokens);
             client.deny_for(shared.security.failures.denied_ms(socket.permit.origin, now.mono));
         }
+        client.budget_bytes = shared.memory.budget().clients;
         client.set_pressure(self.is_under_pressure(), self.is_full(0));
         if client.waits_for_memory() {
             socket.is_held_back.set(true);

@@ -346,6 +346,32 @@ fn under_memory_pressure_a_connection_runs_one_request_at_a_time() {
 }
 
 #[test]
+fn under_memory_pressure_the_keys_of_one_call_overlap_while_their_replies_are_small() {
+    let keys: Vec<String> = (0..500).map(|number| number.to_string()).collect();
+    for (reply_bytes, asked) in [(1, 100..501), (PRESSURE_REPLY_BYTES, 51..52)] {
+        let mut harness = Harness::new(0);
+        harness.client.set_pressure(true, false);
+        harness.say(&format!("MGET {}\r\n", keys.join(" ")));
+        for number in 0..50 {
+            harness.client.on_reply(number, value(reply_bytes));
+            harness.advance();
+        }
+        assert!(asked.contains(&harness.asked.len()), "{}", harness.asked.len());
+    }
+}
+
+#[test]
+fn a_call_with_more_keys_than_the_memory_of_all_clients_holds_is_refused() {
+    let mut harness = Harness::new(0);
+    harness.client.budget_bytes = 1_024;
+    harness.say("DEL a b c d e\r\n");
+    assert!(harness.receive(999).contains("allows 4 keys in a command; nothing was applied"));
+    assert!(harness.asked.is_empty());
+    harness.say("DEL a b c d\r\n");
+    assert_eq!(harness.asked.len(), 4);
+}
+
+#[test]
 fn a_call_that_waits_for_memory_does_not_keep_any() {
     let mut harness = Harness::new(0);
     harness.client.set_pressure(true, false);
