@@ -26,7 +26,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("lmove", 5, |keyspace, it| move_element(keyspace, it, ends_of_move(it)?))
         .keys(1, 2, 1)
         .since(3)
-        .says("source destination LEFT|RIGHT LEFT|RIGHT", "moves an element within a partition"),
+        .says("source destination LEFT|RIGHT LEFT|RIGHT", "moves an element to another list"),
     removal("lmpop", -4, |keyspace, it| pop_many(keyspace, it, MultiPop::parse(it, 1, ENDS)?))
         .counted_keys(1)
         .since(3)

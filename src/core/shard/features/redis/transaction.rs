@@ -499,7 +499,7 @@ impl TransactionOp {
     fn run_here(
         &mut self,
         cx: &mut Context<'_>,
-        Preparation { mut transaction, reads, .. }: Preparation,
+        Preparation { transaction, reads, .. }: Preparation,
     ) -> Result<Option<Evaluated>, Fault> {
         let layout = cx.view.layout().expect("the transaction began with a layout");
         let environment = Environment::new(
