@@ -189,6 +189,8 @@ pub const NAMES: &[&str] = &[
     "several requests shared a log entry",
     "a leader read open intents from its ledger",
     "a plain write came between a prepare and its lock",
+    "a plain write was ordered after a locked read",
+    "a reader gave up its lock for a write",
     "a replica applied an intent for its coordinator",
     "a replica aborted a transaction across partitions",
     "a command waited for a transaction across partitions",

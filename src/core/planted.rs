@@ -489,6 +489,12 @@ bugs! {
     FreshTimestamp = "fresh-timestamp",
     /// The keys of an intent are not checked again once they are locked.
     PrepareNotRechecked = "prepare-not-rechecked",
+    /// A transaction that has read its keys under its locks still conflicts with plain writes.
+    LockedReadNotPinned = "locked-read-not-pinned",
+    /// Such a transaction replaces the plain writes that have arrived since its read.
+    LockedWriteReplacesAll = "locked-write-replaces-all",
+    /// A transaction that only reads keeps its locks while a write runs out of time.
+    ReaderKeepsLock = "reader-keeps-lock",
     /// The home commits a transaction that it has reported as aborted.
     CommitAfterAbort = "commit-after-abort",
     /// No replica locks the keys of a transaction within one partition.

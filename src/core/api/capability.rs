@@ -193,6 +193,9 @@ pub enum Capability {
     UnanimousBallots,
     /// A replica that has lost its locks treats every key as locked until it has recovered them.
     UntimedLockRecovery,
+    /// Plain writes cannot invalidate what a transaction has read under its locks, and a write can
+    /// take a lock from a transaction that only reads.
+    LockedReads,
 }
 
 impl Capability {
@@ -287,6 +290,7 @@ impl Capability {
             | Self::LaggingReplicas
             | Self::ScriptTraces
             | Self::RollbackReports
+            | Self::LockedReads
             | Self::UnanimousBallots
             | Self::UntimedLockRecovery => 6,
         }

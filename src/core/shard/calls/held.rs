@@ -28,6 +28,8 @@ pub(crate) struct Held {
     pub(crate) waits: Waits,
     pub(crate) since: Mono,
     pub(crate) deadline: Deadline,
+    /// When the read that precedes a write stops waiting for transactions that only read.
+    pub(crate) preempts_at: Option<Mono>,
 }
 
 #[derive(Debug)]

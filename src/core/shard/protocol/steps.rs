@@ -48,6 +48,9 @@ pub(crate) enum Action {
     Decide { log: Actor },
     /// Tells the home that all other partitions have applied their intents.
     Forget,
+    /// Takes these keys from transactions that only read, for a write that is short of time. It
+    /// belongs to no attempt, and needs feature level 6.
+    PreemptReaders(Vec<Token>),
 }
 
 /// What a read returns besides versions.
@@ -111,7 +114,19 @@ impl Step {
 
     /// Whether the step usually needs a log entry.
     pub(crate) fn is_write(&self) -> bool {
-        matches!(self.action, Action::Prepare { .. } | Action::Commit { .. } | Action::Resolve(_))
+        matches!(
+            self.action,
+            Action::Prepare { .. }
+                | Action::Commit { .. }
+                | Action::Resolve(_)
+                | Action::PreemptReaders(_)
+        )
+    }
+
+    /// Whether the step places an intent that neither checks nor changes its keys.
+    pub(crate) fn only_locks(&self) -> bool {
+        matches!(&self.action, Action::Prepare { part, .. }
+            if !part.uses.is_empty() && part.uses.iter().all(|used| *used == KeyUse::default()))
     }
 
     /// Bytes of the step's keys, values and pages.

@@ -16,7 +16,6 @@ use crate::api::collection::paged::{Generation, Head, Miss, PageSource, PageWrit
 use crate::api::transaction::absent_at;
 use crate::causality::{ActorExt, Dot, Object, RoundId, lasts_until_ms, reconcile};
 use crate::hash::{Fingerprint, Key, PartitionId};
-use crate::ordering::SmallMap;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::eval::Effect;
 use crate::redis::merge;
@@ -28,7 +27,7 @@ use crate::shard::view::ShardView;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Staged {
-    /// A digest of the versions of all keys of the intent.
+    /// A digest of the versions of all keys of the intent, or [`Staged::ANY_VERSIONS`].
     pub(crate) versions: u64,
     /// The client's request, if the client chose its id.
     pub(crate) request: Option<RequestName>,
@@ -46,6 +45,11 @@ pub(crate) struct StagedWrite {
     /// Until this time, only a delete can remove the value that the transaction has read. It is 0
     /// if the write does not depend on a value, or is a sibling of concurrent deletes.
     basis_lasts_until_ms: u64,
+}
+
+impl Staged {
+    /// No plain write can have come between the intent's read and its locks.
+    pub(crate) const ANY_VERSIONS: u64 = 0;
 }
 
 impl Workspace {
@@ -85,12 +89,14 @@ impl Workspace {
         Some(KeyValue { kind: Kind::of(winner), payload, expiry_ms: winner.expiry_ms })
     }
 
-    /// Makes the writes of a part without applying them, unless there is no room.
+    /// Makes the writes of a part without applying them, unless there is no room. A write that
+    /// depends on one of the `pins` directly follows that version, as if it had been made then.
     pub(crate) fn stage(
         &mut self,
         view: &ShardView,
         step: &Step,
         part: &Part,
+        pins: Option<&Self>,
     ) -> Result<Staged, Fault> {
         let changed = || step.keys.iter().zip(&part.uses).filter(|(_, used)| used.change.is_some());
         let effects: Effects = changed()
@@ -108,14 +114,20 @@ impl Workspace {
         let mut writes = Vec::with_capacity(effects.len());
         for ((key, effect), (_, used)) in effects.into_iter().zip(changed()) {
             let (is_ordered, is_blind) = (view.orders_writes(&key), used.version.is_none());
-            let basis = self.value(&key).filter(|_| is_ordered && !is_blind);
+            let mut read = pins.filter(|pins| !is_blind && pins.has(&key)).unwrap_or(&*self);
+            if planted(ExtraBug::LockedWriteReplacesAll) {
+                read = &*self;
+            }
+            let basis = read.value(&key).filter(|_| is_ordered && !is_blind);
             let basis_lasts_until_ms = basis.map_or(0, |entry| lasts_until_ms(entry.expiry_ms));
             let generation = if let Effect::Store { kind, payload, .. } = &effect {
                 Head::decode(*kind, payload).map(|head| head.generation)
             } else {
                 None
             };
-            let mut draft = self.draft_of(&key);
+            let mut draft = read.without_keys_after(self.last());
+            draft.insert(key.clone(), read.object(&key).clone());
+            draft.round = self.round.take();
             draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
@@ -175,7 +187,8 @@ impl Workspace {
     fn merge_staged(&mut self, write: StagedWrite, corrupt: &BTreeSet<Key>) -> Dot {
         let StagedWrite { key, mut object, basis_lasts_until_ms, .. } = write;
         let (current, had_value) = (self.object(&key).clone(), self.value(&key).is_some());
-        // A replica that had not heard of the intent has taken a delete at `one` or `local`.
+        // A replica that had not heard of the intent has taken a delete at `one` or `local`, or the
+        // delete came between a locked read and the intent.
         if current.entries.is_empty()
             && self.unix_ms < basis_lasts_until_ms
             && !corrupt.contains(&key)
@@ -200,15 +213,6 @@ impl Workspace {
             replaced.entry(key).or_insert(current);
         }
         dot
-    }
-
-    /// A workspace with a copy of one key. It borrows the ids of the round.
-    fn draft_of(&mut self, key: &Key) -> Self {
-        let objects = SmallMap::Inline(Some((key.clone(), self.object(key).clone())));
-        let mut draft = Self::new(self.partition, (self.unix_ms, self.hlc), self.last(), objects);
-        (draft.layout, draft.common_time) = (self.layout.clone(), self.common_time);
-        draft.round = self.round.take();
-        draft
     }
 
     fn shown_dots(&self, key: &Key) -> Vec<Dot> {

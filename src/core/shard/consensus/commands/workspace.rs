@@ -146,6 +146,21 @@ impl Workspace {
         self.objects.insert(key, object);
     }
 
+    pub(crate) fn has(&self, key: &Key) -> bool {
+        self.objects.contains_key(key)
+    }
+
+    /// An empty workspace with the same time and layout.
+    pub(crate) fn without_keys(&self) -> Self {
+        self.without_keys_after(self.last)
+    }
+
+    /// The same, whose first write comes after the dot `last`.
+    pub(super) fn without_keys_after(&self, last: Dot) -> Self {
+        let empty = Self::new(self.partition, (self.unix_ms, self.hlc), last, SmallMap::default());
+        Self { layout: self.layout.clone(), common_time: self.common_time, ..empty }
+    }
+
     pub(crate) fn object(&self, key: &Key) -> &Object {
         self.objects.get(key).expect("the keys of a command are read before it runs")
     }

@@ -24,10 +24,12 @@
 //! A plain write may be acknowledged between a prepare's majority read and its vote. So the step
 //! runs a second time once its entry is decided, and compares the versions on replicas that have
 //! the lock. An offer saves that round, because both of its voters have checked under the lock.
+//! A transaction that loses against plain writes locks its keys before it reads them (`pins.rs`).
 
 mod finisher;
 mod invariants;
 mod permits;
+mod pins;
 mod reservations;
 mod steps;
 
@@ -71,6 +73,8 @@ pub(super) struct Intents {
     /// Whether the only copy of the ledger was corrupt, so that decisions may be lost.
     was_corrupt: bool,
     permits: Permits,
+    /// What has been read under each placeholder.
+    pins: BTreeMap<AttemptId, Workspace>,
     pub(super) reservations: Reservations,
 }
 
@@ -84,6 +88,7 @@ enum Loaded {
 
 #[derive(Debug, Default)]
 struct Changes {
+    /// The intents with new locks.
     prepared: Vec<AttemptId>,
     /// The records of large intents; `None` deletes one.
     records: BTreeMap<AttemptId, Option<Bytes>>,
@@ -143,6 +148,7 @@ impl Intents {
     pub(super) fn on_new_ballot(&mut self) {
         self.unload();
         self.permits = Permits::default();
+        self.pins.clear();
     }
 
     /// Reads the ledger and the large intents, unless they are in memory. The newest entry must be
@@ -225,7 +231,8 @@ impl Intents {
             self.large.insert(intent.id, writes.clone());
             self.change().records.insert(intent.id, Some(writes));
         }
-        self.change().prepared.push(intent.id);
+        let has_new_locks = intent.is_placeholder || staged.versions != Staged::ANY_VERSIONS;
+        self.change().prepared.extend(has_new_locks.then_some(intent.id));
         self.ledger.intents.push(intent);
     }
 
@@ -237,6 +244,7 @@ impl Intents {
     fn remove(&mut self, id: AttemptId) {
         let Some(position) = self.position(id) else { return };
         let id = self.ledger.intents.remove(position).id;
+        self.pins.remove(&id);
         let deletion = self.large.remove(&id).map(|_| (id, None));
         self.change().records.extend(deletion);
         self.reservations.has_news = true;

@@ -40,6 +40,8 @@ pub(crate) enum Holder {
     Writer,
     /// A transaction that only reads. It does not wait for other readers.
     Reader,
+    /// A reader that is about to lock its keys. It waits for every older holder.
+    LockingReader,
     /// A request that takes effect within one round. It does not wait for other commands.
     Command,
 }
@@ -83,7 +85,21 @@ impl Reservations {
     /// Whether a holder of this age must let an older one use a key first.
     pub(crate) fn is_ahead(&self, token: Token, age: Arrival, holder: Holder) -> bool {
         let mut older = self.by_key.range((token, Arrival::FIRST)..(token, age));
-        older.any(|(_, &other)| holder == Holder::Writer || other != holder)
+        let is_exclusive = matches!(holder, Holder::Writer | Holder::LockingReader);
+        older.any(|(_, &other)| is_exclusive || other != holder)
+    }
+
+    pub(super) fn is_writer(&self, age: Arrival) -> bool {
+        self.by_age.get(&age).is_some_and(|(claim, _)| claim.holder == Holder::Writer)
+    }
+
+    /// Takes the transactions that only read out of the line for a key.
+    pub(super) fn release_readers(&mut self, token: Token) {
+        let line = (token, Arrival::FIRST)..=(token, Arrival::LAST);
+        let readers = self
+            .by_key
+            .extract_if(line, |_, holder| matches!(holder, Holder::Reader | Holder::LockingReader));
+        self.has_news |= readers.count() > 0;
     }
 
     /// Ends a reservation, unless a later attempt has renewed it.

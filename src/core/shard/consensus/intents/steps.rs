@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use super::{Holder, Intents};
 use crate::api::collection::paged::{Head, Miss, pages_for_reader};
-use crate::api::{Fault, InternalReply, Reply};
+use crate::api::{Capability, Fault, InternalReply, Reply};
 use crate::causality::{Actor, ActorExt, Entry, NodeId, Object};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{INTENTS_MAX, LOG_SLOT_BYTES};
@@ -69,6 +69,12 @@ impl StepRun<'_, '_, '_, '_> {
             }
             Action::Resolve(resolution) => self.resolve(step, *resolution),
             Action::Decide { log } => Ok(self.decide(step, *log)),
+            Action::PreemptReaders(tokens) => {
+                for &token in tokens {
+                    self.intents.preempt_readers(token);
+                }
+                Ok(StepReply::Done(Vec::new()))
+            }
             Action::Forget => {
                 self.intents.forget(step.id);
                 Ok(StepReply::Done(Vec::new()))
@@ -97,7 +103,12 @@ impl StepRun<'_, '_, '_, '_> {
         }
         let (workspace, mut bytes) = (&*self.workspace, 0);
         let (mut keys, mut reads) = (Vec::new(), Vec::new());
+        let pins = *wanted != Wanted::Nothing && self.may_trust_locks(step);
         for key in &step.keys {
+            if pins {
+                self.intents.pin(step.id, key, workspace);
+            }
+            let workspace = self.intents.pinned(step.id, key).unwrap_or(workspace);
             let value = (*wanted == Wanted::Values).then(|| workspace.key_value(key)).flatten();
             keys.push((workspace.version(key), value));
             if *wanted == Wanted::Reads {
@@ -133,12 +144,11 @@ impl StepRun<'_, '_, '_, '_> {
         if planted(ExtraBug::NoVersionCheck) {
             return self.resolve(step, Resolution::Abort);
         }
-        if step
-            .keys
-            .iter()
-            .zip(versions)
-            .any(|(key, version)| self.workspace.has_changed(key, version))
-        {
+        let is_valid = |(key, version): (&Key, &Version)| {
+            self.matches_pin(step, key, version)
+                .unwrap_or_else(|| !self.workspace.has_changed(key, version))
+        };
+        if !step.keys.iter().zip(versions).all(is_valid) {
             return Ok(StepReply::Conflict);
         }
         self.resolve(step, Resolution::Abort)
@@ -146,7 +156,8 @@ impl StepRun<'_, '_, '_, '_> {
 
     fn prepare(&mut self, step: &Step, permit: Permit, home: Home, part: &Part) -> Outcome {
         if let Some(staged) = self.intents.staged(step.id) {
-            let is_intact = staged.versions == self.workspace.digest_versions(&step.keys);
+            let is_intact = staged.versions == Staged::ANY_VERSIONS
+                || staged.versions == self.workspace.digest_versions(&step.keys);
             sometimes!("a plain write came between a prepare and its lock", !is_intact);
             return Ok(if is_intact { StepReply::Done(Vec::new()) } else { StepReply::Conflict });
         }
@@ -164,7 +175,7 @@ impl StepRun<'_, '_, '_, '_> {
         if let Some(reply) = self.objection(step, permit, part)? {
             return Ok(reply);
         }
-        let staged = self.workspace.stage(self.env.cx.view, step, part)?;
+        let staged = self.stage(step, part)?;
         let (mut writes, mut locks) = (staged.writes.iter(), Vec::new());
         for (key, used) in step.keys.iter().zip(&part.uses) {
             let write = used.change.as_ref().and_then(|_| writes.next());
@@ -208,7 +219,7 @@ impl StepRun<'_, '_, '_, '_> {
         }
         let staged = match part {
             _ if objection.is_some() || !has_permit => None,
-            Some(part) => Some(self.workspace.stage(self.env.cx.view, step, part)?),
+            Some(part) => Some(self.stage(step, part)?),
             None => self.prepared_writes(step)?,
         };
         let Some(staged) = staged else {
@@ -266,6 +277,28 @@ impl StepRun<'_, '_, '_, '_> {
         )
     }
 
+    /// Below feature level 6, a replica that has lost its disk soon stops making up for its locks.
+    fn may_trust_locks(&self, step: &Step) -> bool {
+        step.id.number > 0 && self.env.cx.view.supports(Capability::LockedReads)
+    }
+
+    /// Whether the pin of a key has this version; `None` if the key has no pin.
+    fn matches_pin(&self, step: &Step, key: &Key, version: &Version) -> Option<bool> {
+        let pins = self.intents.pinned(step.id, key)?;
+        let has_changed = !self.workspace.has_version(key, version);
+        sometimes!("a plain write was ordered after a locked read", has_changed);
+        Some(pins.has_version(key, version))
+    }
+
+    fn stage(&mut self, step: &Step, part: &Part) -> Result<Staged, Fault> {
+        let pins = self.intents.pins_of(step.id);
+        let mut staged = self.workspace.stage(self.env.cx.view, step, part, pins)?;
+        if self.may_trust_locks(step) && (step.only_locks() || self.intents.has_locked_all(step)) {
+            staged.versions = Staged::ANY_VERSIONS;
+        }
+        Ok(staged)
+    }
+
     fn first_result(&self, step: &Step, may_have_run: bool) -> Option<StepReply> {
         let mut request = step.request?;
         request.is_retry |= may_have_run;
@@ -278,8 +311,12 @@ impl StepRun<'_, '_, '_, '_> {
         if step.keys.iter().any(|key| self.corrupt.contains(key)) {
             return Err(Fault::Damaged { damaged: 1 });
         }
+        let only_locks = step.only_locks();
         for key in &step.keys {
-            self.seen.insert(key.clone(), ());
+            let is_ignored = only_locks || self.intents.pinned(step.id, key).is_some();
+            if !is_ignored || !step.watched.is_empty() {
+                self.seen.insert(key.clone(), ());
+            }
         }
         let is_intact = |(key, version): &(Key, Version)| {
             self.seen.contains_key(key) && !self.workspace.has_changed(key, version)
@@ -306,7 +343,10 @@ impl StepRun<'_, '_, '_, '_> {
             return Ok(Some(StepReply::WatchFailed));
         }
         let is_current = step.keys.iter().zip(&part.uses).all(|(key, used)| {
-            used.version.as_ref().is_none_or(|version| self.workspace.has_version(key, version))
+            used.version.as_ref().is_none_or(|version| {
+                self.matches_pin(step, key, version)
+                    .unwrap_or_else(|| self.workspace.has_version(key, version))
+            })
         });
         if planted(ExtraBug::NoVersionCheck) {
             return Ok(None);
@@ -387,6 +427,7 @@ pub(crate) fn needs_no_majority(
         }
         Action::Forget => true,
         Action::Validate(_)
+        | Action::PreemptReaders(_)
         | Action::Prepare { .. }
         | Action::Commit { .. }
         | Action::Resolve(Resolution::Commit | Resolution::Lost)

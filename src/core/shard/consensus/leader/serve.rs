@@ -170,7 +170,11 @@ impl Leader {
     ) -> RoundState {
         let (intents, read) =
             (&self.requests.intents, (&round.snapshot.objects, env.cx.now.unix_ms));
-        if round.waiters.iter().all(|waiter| needs_no_majority(&waiter.job, intents, read))
+        let steps = || round.waiters.iter().map(|waiter| waiter.job.task.step());
+        let is_under_lock =
+            intents.has_open() && steps().flatten().any(|step| intents.is_under_lock(step));
+        if !is_under_lock
+            && round.waiters.iter().all(|waiter| needs_no_majority(&waiter.job, intents, read))
             && (self.proposer.can_reply_before_followers_apply || self.replies.is_empty())
             && env.quorums.allows_shortcuts()
         {
@@ -178,14 +182,17 @@ impl Leader {
         } else if env.quorums.has_primary
             || is_alone(env)
             || env.cx.view.are_single_partition(round.snapshot.objects.keys())
+            || steps().all(|step| step.is_some_and(|step| intents.ignores_values(step)))
         {
             RoundState::Ready(round, Check::Unneeded)
-        } else if self.offer_policy.allows(env, &self.proposer.term, &round.waiters) {
+        } else if !is_under_lock
+            && self.offer_policy.allows(env, &self.proposer.term, &round.waiters)
+        {
             round.needs_guard = guard::may_uncover_loser(env, &round);
             RoundState::Ready(round, Check::Offer)
         } else {
             self.guard_majority_read(env, replica, &mut round);
-            let read = MajorityRead::begin(env, &mut self.proposer, &round);
+            let read = MajorityRead::begin(env, &mut self.proposer, &round, is_under_lock);
             RoundState::ReadingMajority(round, read)
         }
     }

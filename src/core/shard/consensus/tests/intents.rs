@@ -102,14 +102,14 @@ pub(super) fn step(id: AttemptId, key: &Key, action: Action) -> Step {
     Step { keys: vec![key.clone()], patience_ms: INTENT_PATIENCE_MS, ..Step::new(id, action) }
 }
 
-fn blind_set(value: &str) -> Part {
+pub(super) fn blind_set(value: &str) -> Part {
     let payload = Bytes::from(value.to_owned());
     let value = KeyValue { kind: Kind::String, payload, expiry_ms: 0 };
     let change = Some(Change::Store { value, keeps_value: false });
     Part { uses: vec![KeyUse { version: None, change }], ..Part::default() }
 }
 
-fn is_done(reply: &StepReply) -> bool {
+pub(super) fn is_done(reply: &StepReply) -> bool {
     matches!(reply, StepReply::Done(_))
 }
 
@@ -125,7 +125,7 @@ fn send(world: &mut World, key: &Key, step: Step) -> Ticket {
     ticket
 }
 
-fn reply_to(world: &mut World, ticket: Ticket) -> Reply {
+pub(super) fn reply_to(world: &mut World, ticket: Ticket) -> Reply {
     while !world.replies.contains_key(&ticket) {
         assert!(world.step_once());
     }

@@ -5,6 +5,7 @@ mod exhaustive;
 mod intents;
 mod isolation;
 mod leaders;
+mod locked_reads;
 mod one_order;
 mod one_round;
 mod only_changes;

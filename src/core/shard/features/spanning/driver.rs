@@ -2,8 +2,8 @@
 //!
 //! An attempt reads, runs, and reads again for as long as a run misses keys or pages. After a
 //! conflict the next one keeps the transaction's age, so it ends up as the oldest, which no other
-//! transaction can overtake. Plain writes know no ages, so after some conflicts an attempt only
-//! locks the keys, and the next one reads under those locks.
+//! transaction can overtake. Plain writes know no ages, so after a conflict with them an attempt
+//! only locks the keys, and the next one reads under those locks (`consensus/intents/pins.rs`).
 
 use rand::RngExt;
 
@@ -13,8 +13,8 @@ use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::Subject;
 use crate::api::transaction::Arrival;
-use crate::api::{Command, Fault, FaultReason, Op, Outcome, Reply, Request};
-use crate::causality::Actor;
+use crate::api::{Capability, Command, Fault, FaultReason, Op, Outcome, Reply, Request};
+use crate::causality::{Actor, ActorExt};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::legacy;
 use crate::redis::{Evaluated, Value};
@@ -24,7 +24,8 @@ use crate::shard::protocol::steps::{Action, Home, StepReply, Wanted};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::time::{Mono, Now};
 
-/// The conflicts after which a transaction locks its keys before it reads them.
+/// The conflicts after which a transaction locks its keys before it reads them. One is enough if
+/// it has met the value of a plain write.
 const OPTIMISTIC_CONFLICTS_MAX: u32 = 3;
 /// The longest pause between two attempts, in milliseconds.
 const PAUSE_MS_MAX: u32 = 50;
@@ -39,6 +40,9 @@ pub(crate) struct SpanningOp {
     guesses: Vec<Key>,
     seed: u64,
     conflicts: u32,
+    has_met_plain_write: bool,
+    /// Whether the last run wrote nothing, although the commands may write.
+    has_only_read: bool,
     goal: Goal,
     stage: Stage,
     /// The weightiest answer of this round that ends the attempt.
@@ -156,6 +160,8 @@ impl SpanningOp {
             guesses,
             seed: cx.random.random(),
             conflicts: 0,
+            has_met_plain_write: false,
+            has_only_read: false,
             goal: Goal::Run,
             stage: Stage::Pausing(cx.now.mono),
             setback: None,
@@ -167,6 +173,8 @@ impl SpanningOp {
         match (StepReply::from_reply(reply).map_err(Setback::Failed)?, &mut self.stage) {
             (StepReply::Fetched(fetched), Stage::Reading(reading)) => {
                 self.rounds.set_permit(partition, fetched.permit);
+                let mut dots = fetched.keys.iter().flat_map(|(version, _)| version);
+                self.has_met_plain_write |= dots.any(|dot| dot.seq > 0 && !dot.actor.is_log());
                 if partition == self.subject.home() {
                     reading.log = fetched.log;
                 }
@@ -226,9 +234,11 @@ impl SpanningOp {
 
     /// Asks for what the attempt lacks, and renews its other reservations.
     fn read(mut self: Box<Self>, cx: &mut Context<'_>, reading: Box<Reading>) -> Next<Self> {
+        let uses_locks = matches!(self.goal, Goal::Lock) || self.rounds.may_have_intents();
+        let is_read_only = self.subject.name.is_none() || self.has_only_read && uses_locks;
         let (Self { subject, rounds, goal, .. }, fetches) = (&mut *self, &reading.fetches);
         let wanted = if matches!(goal, Goal::Run) { &subject.wanted } else { &Wanted::Nothing };
-        let (reads, is_read_only) = (fetches.next_reads(wanted), subject.name.is_none());
+        let reads = fetches.next_reads(wanted);
         rounds.allow_for(reads.len(), fetches.key_count(), fetches.bytes);
         let looks_up = subject.has_given_id() && !matches!(goal, Goal::Replay(_));
         for (partition, keys, wanted) in reads {
@@ -276,6 +286,7 @@ impl SpanningOp {
                     let used = ran.shares.values().flat_map(|share| share.uses.keys());
                     self.guesses = used.cloned().collect();
                 }
+                self.has_only_read = !ran.writes() && self.subject.registration.is_none();
                 plan = ran;
             }
             Goal::Lock => fetches.keys.keys().for_each(|key| _ = plan.lock(fetches, key)),
@@ -351,8 +362,9 @@ impl SpanningOp {
         self.rounds.next_attempt();
         let pause_ms = self.conflicts.min(PAUSE_MS_MAX).min(self.rounds.left_ms(cx.now.mono));
         self.conflicts += 1;
+        let locks_early = self.has_met_plain_write && cx.view.supports(Capability::LockedReads);
         if matches!(self.goal, Goal::Run)
-            && self.conflicts >= OPTIMISTIC_CONFLICTS_MAX
+            && (locks_early || self.conflicts >= OPTIMISTIC_CONFLICTS_MAX)
             && !cx.view.is_linearizable(self.subject.first.bucket)
         {
             self.goal = Goal::Lock;

@@ -398,9 +398,13 @@ impl Operation for BatchOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        let is_answered = matches!(&self.goal, Goal::Write(writing) if writing.origin.is_none());
+        let Goal::Write(writing) = &self.goal else { return self.deadline.at() };
         // No timer is needed: the shards will finish their writes whenever the disk does.
-        if is_answered { Mono(u64::MAX) } else { self.deadline.at() }
+        if writing.origin.is_none() {
+            Mono(u64::MAX)
+        } else {
+            writing.locked.wake(self.deadline.at())
+        }
     }
 
     fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
@@ -544,8 +548,14 @@ impl BatchOp {
         if is_news { self.advance(cx) } else { Some(self) }
     }
 
-    /// Handles the deadline.
+    /// Handles the deadline, or the end of the wait for readers.
     fn on_timer(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if let Goal::Write(writing) = &mut self.goal {
+            let keys = writing.items.iter().map(|(partition, item)| (*partition, item.key.token));
+            if writing.locked.preempt_if_due(cx, keys, self.deadline) {
+                return Some(self);
+            }
+        }
         match self.stage {
             Stage::Reading(_) => self.refuse_finally(cx, Fault::TimedOut),
             Stage::Locking { last } => {
@@ -700,7 +710,11 @@ impl BatchOp {
                 .iter()
                 .all(|set| Quorum::new(cx.view, writing.consistency, set).is_met(has))
         };
-        if has_quorums(Collector::has_answered) && !writing.is_locked(cx.view, replicas) {
+        if has_quorums(Collector::has_answered) {
+            if writing.is_locked(cx.view, replicas) {
+                writing.locked.on_delay(cx, self.deadline);
+                return Some(self);
+            }
             if cx.partitions.stream.wants_key_events {
                 let key_events = writing.items.iter().flat_map(|(_, item)| of_batch_item(item));
                 key_events::announce(cx, Seq(0), key_events.collect());

@@ -15,8 +15,10 @@
 //! locked all its keys, or will check them again (`features/spanning/commit.rs`).
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
+//! `preemption.rs` limits how long a write waits for a transaction that only reads.
 
 mod acks;
+pub(crate) mod preemption;
 pub(crate) mod recovery;
 
 use std::collections::BTreeSet;
@@ -26,7 +28,7 @@ use crate::api::Cause;
 use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::{Key, PartitionId};
-use crate::limits::SCAN_TIMEOUT_MS;
+use crate::limits::{PRE_READ_TIMEOUT_MS, SCAN_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::held::{Held, HeldRequest, Wait, Waits};
@@ -117,6 +119,13 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
     let (now, mut reads) = (cx.now.mono, Vec::new());
     for mut held in mem::take(&mut cx.held.queue) {
         let is_owned = held.advance(cx.partitions, now);
+        if !held.waits.is_empty()
+            && held.preempts_at.take_if(|due| *due <= now).is_some()
+            && let HeldRequest::Read(read) = &held.request
+            && let Some((partition, Keys::At(token))) = keys_of(read)
+        {
+            preemption::request(cx, partition, vec![token], held.deadline);
+        }
         match held.request {
             _ if held.deadline.has_passed(now) => {}
             HeldRequest::Read(read) if !is_owned => {
@@ -179,7 +188,12 @@ fn hold(cx: &mut Context<'_>, from: NodeId, request: HeldRequest, waits: Waits, 
     let since = cx.now.mono;
     if cx.held.queue.len() < HELD_MAX {
         let deadline = Deadline::after(since, left_ms);
-        cx.held.queue.push(Held { from, request, waits, since, deadline });
+        // A write goes ahead without a pre-read that had only the short timeout.
+        let blocks_write = left_ms > PRE_READ_TIMEOUT_MS
+            && matches!(&request, HeldRequest::Read(read)
+                if matches!(**read, Message::Read { write: Some(_), .. }));
+        let preempts_at = blocks_write.then(|| preemption::due(cx, deadline));
+        cx.held.queue.push(Held { from, request, waits, since, deadline, preempts_at });
         cx.held.deadline.get_or_insert(since.plus_ms(POLL_MS));
     } else if let HeldRequest::Read(read) = request {
         refuse_message(cx, from, &read, Nack::Overloaded);

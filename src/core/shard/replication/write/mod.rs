@@ -308,7 +308,7 @@ impl Operation for WriteOp {
     type Owner = ();
 
     fn wake(&self) -> Mono {
-        let due = self.replicas.wake();
+        let due = self.locked.wake(self.replicas.wake());
         self.fallbacks.as_ref().map_or(due, |nodes| nodes.acks.wake().min(due))
     }
 
@@ -425,6 +425,11 @@ impl WriteOp {
             sometimes!("a write was unknown at its deadline");
             return self.give_up(cx);
         }
+        let partition = self.partition;
+        let keys = self.items.iter().map(|item| (partition, item.key.token));
+        if self.locked.preempt_if_due(cx, keys, self.replicas.deadline()) {
+            return Some(self);
+        }
         let is_busy = self.replicas.awaits_busy(cx, Work::Write);
         if self.replicas.is_overdue(now) && is_busy {
             self.replicas.postpone(cx);
@@ -466,6 +471,7 @@ impl WriteOp {
         }
         if has_quorum {
             if self.is_locked(cx.view) {
+                self.locked.on_delay(cx, self.replicas.deadline());
                 return Some(self);
             }
             let has = |node| cx.view.is_me(node) || self.replicas.has_answered(node);

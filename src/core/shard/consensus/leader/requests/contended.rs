@@ -19,7 +19,8 @@ use crate::shard::consensus::intents::{Claim, Holder, Intents};
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::protocol::consensus::{Done, Task};
-use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply};
+use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply, Wanted};
+use crate::shard::replication::holds::preemption;
 use crate::shard::view::plan::may_wait_across_partitions;
 use crate::time::Mono;
 
@@ -70,6 +71,13 @@ impl Requests {
             let (id, holder) = (AttemptId { age, number: 0 }, Holder::Command);
             let claim = Claim { id, holder, coordinator: caller.node, until };
             self.intents.reservations.reserve(claim, tokens(&waiter.job.task));
+            // This may be the last time that the command arrives early enough.
+            let away_ms = env.cx.latency.round_trips.longest_ms();
+            let next_arrival = env.now().plus_ms(wait_ms(&waiter) + away_ms);
+            let task = &waiter.job.task;
+            if task.is_write() && preemption::due(env.cx, caller.deadline) <= next_arrival {
+                preemption::request(env.cx, env.partition, tokens(task).collect(), caller.deadline);
+            }
         }
         let (environment, pages) = (None, ColdPages::default());
         self.contended.waiters.push(Waiter { environment, pages, read_serial: None, ..waiter });
@@ -172,8 +180,12 @@ fn interim_answer(env: &Env<'_, '_>, intents: &Intents, waiter: &Waiter) -> Opti
 
 /// How a step reserves its keys, if it does.
 fn holder_of(step: &Step) -> Option<Holder> {
-    let Action::Read { is_read_only, .. } = step.action else { return None };
-    Some(if is_read_only { Holder::Reader } else { Holder::Writer })
+    let Action::Read { is_read_only, wanted } = &step.action else { return None };
+    Some(match (is_read_only, *wanted == Wanted::Nothing) {
+        (false, _) => Holder::Writer,
+        (true, false) => Holder::Reader,
+        (true, true) => Holder::LockingReader,
+    })
 }
 
 fn tokens(task: &Task) -> impl Iterator<Item = Token> {

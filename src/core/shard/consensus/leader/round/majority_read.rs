@@ -92,7 +92,12 @@ impl Snapshot {
 
 impl MajorityRead {
     /// Asks the other replicas for the keys that the leader has read locally.
-    pub(crate) fn begin(env: &Env<'_, '_>, proposer: &mut Proposer, round: &Round) -> Self {
+    pub(crate) fn begin(
+        env: &Env<'_, '_>,
+        proposer: &mut Proposer,
+        round: &Round,
+        is_under_lock: bool,
+    ) -> Self {
         let needs_only_majority = |Waiter { job, .. }: &Waiter| {
             matches!(job.task, Task::Run(_) | Task::RunBefore(..) | Task::Step(_))
                 && job.copies.number() <= env.quorums.majority()
@@ -103,7 +108,7 @@ impl MajorityRead {
         }
         let mut steps = round.waiters.iter().filter_map(|waiter| waiter.job.task.step());
         let has_prepare = steps.any(|step| matches!(step.action, Action::Prepare { .. }));
-        let newest = proposer.newest_entry().filter(|_| has_prepare);
+        let newest = proposer.newest_entry().filter(|_| has_prepare || is_under_lock);
         let applied_min = newest.map_or(0, |entry| entry.head.last.seq);
         Self {
             applied_min,

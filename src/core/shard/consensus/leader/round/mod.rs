@@ -65,6 +65,7 @@ pub(super) struct Round {
 #[derive(Debug)]
 pub(super) enum Check {
     /// A primary, a lone replica and the leader of a single-partition bucket see every write.
+    /// Steps that only lock or unlock depend on none.
     Unneeded,
     /// A majority has answered this read, which also confirms the ballot.
     Majority(MajorityRead),
