@@ -45,6 +45,7 @@ use rehearsed::RedisClients;
 use ring_failures::RingProbers;
 use spanning::SpanningClients;
 use spanning::cuts::{self, Cuts};
+use spanning::heartbeats::{self, Heartbeats};
 use spanning::listings::Listings;
 use spanning::weak_writes::{self, WeakWriters};
 use subscribers::PubSub;
@@ -76,7 +77,8 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
     let weak = after(&spanning, usize::from(extras.spanning > 0) * weak_writes::CONNECTIONS);
     let has_cuts = extras.spanning > 0 && !env.has_primary();
     let cuts = after(&weak, usize::from(has_cuts) * cuts::CONNECTIONS);
-    let commands = after(&cuts, extras.commands.into());
+    let beats = after(&cuts, usize::from(has_cuts) * heartbeats::CONNECTIONS);
+    let commands = after(&beats, extras.commands.into());
     let listings = after(&commands, usize::from(extras.spanning > 0));
     let health_checks = after(&listings, extras.health_checks.into());
     let consumers = after(&health_checks, extras.consumers.into());
@@ -100,6 +102,7 @@ pub(crate) fn clients(env: &Env, scripted: usize) -> Clients {
         Box::new(SpanningClients::new(spanning, &env.rng)),
         Box::new(WeakWriters::new(weak)),
         Box::new(Cuts::new(cuts)),
+        Box::new(Heartbeats::new(beats)),
         Box::new(CommandClients::new(commands, &env.rng)),
         Box::new(Listings::new(listings)),
         Box::new(HealthChecks::new(health_checks)),

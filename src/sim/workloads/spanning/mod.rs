@@ -6,11 +6,12 @@
 //!
 //! The clients start together in bursts, and soon move on to a new *round* of three keys, which
 //! keeps histories short. `workload` draws each `operation`, and `checker` compares the replies
-//! with `model`. Further clients write at `one` (`weak_writes`), take backups (`cuts`) and list
-//! keys in scripts (`listings`).
+//! with `model`. Further clients write at `one` (`weak_writes`) or without a break (`heartbeats`),
+//! take backups (`cuts`) and list keys in scripts (`listings`).
 
 mod checker;
 pub(crate) mod cuts;
+pub(crate) mod heartbeats;
 pub(crate) mod listings;
 mod missed_deletes;
 mod model;
