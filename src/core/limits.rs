@@ -551,6 +551,10 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
 pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// Most transactions across partitions that share one commit. Further ones take the next.
+pub(crate) const GROUP_MEMBERS_MAX: usize = 256;
+/// Most keys that those transactions name together.
+pub(crate) const GROUP_KEYS_MAX: usize = 4_096;
 /// How long a transaction across partitions may wait in a line that moves, in milliseconds, unless
 /// its client chose a timeout.
 pub(crate) const SPANNING_QUEUE_MS_MAX: u64 = 120_000;

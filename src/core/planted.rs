@@ -481,6 +481,10 @@ bugs! {
     NoIntentForReads = "no-intent-for-reads",
     /// A partition prepares a transaction although a key has changed since it was read.
     NoVersionCheck = "no-version-check",
+    /// Each transaction in line for a key takes its own commit.
+    CommitsNotShared = "commits-not-shared",
+    /// WATCH misses the write of an earlier transaction that shares the commit.
+    GroupHidesWrites = "group-hides-writes",
     /// The home commits a transaction before the other partitions have prepared it.
     CommitBeforePrepare = "commit-before-prepare",
     /// An old intent is dropped without asking its home.

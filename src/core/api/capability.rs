@@ -185,6 +185,10 @@ pub enum Capability {
     AvailableBuckets,
     /// A leader returns the commands that a script has called, for `MONITOR`.
     ScriptTraces,
+    /// An intent holds the results of transactions that share its commit.
+    GroupResults,
+    /// A transaction prepares the keys that it only overwrites without reading them first.
+    UnreadPrepares,
     /// A member reports which replicas lack writes from an outage.
     LaggingReplicas,
     /// A member reports the partitions that it served before it learned of its rollback.
@@ -289,6 +293,8 @@ impl Capability {
             Self::AvailableBuckets
             | Self::LaggingReplicas
             | Self::ScriptTraces
+            | Self::GroupResults
+            | Self::UnreadPrepares
             | Self::RollbackReports
             | Self::LockedReads
             | Self::UnanimousBallots

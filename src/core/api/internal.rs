@@ -83,6 +83,11 @@ pub(crate) type Version = Vec<Dot>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Permit(pub(crate) u64);
 
+impl Permit {
+    /// Asks for a permit with the prepare, in a partition that the attempt has not read.
+    pub(crate) const UNREAD: Self = Self(u64::MAX);
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyValue {
     pub(crate) kind: Kind,

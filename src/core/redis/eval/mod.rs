@@ -54,6 +54,7 @@ use crate::limits::{
 use crate::time::Now;
 pub(crate) use bulk::BulkBudget;
 use cursor::Cursor;
+pub(crate) use keyspace::footprint::Access;
 pub(crate) use keyspace::meter::Meter;
 pub(crate) use keyspace::stored::{Effect, Stored};
 pub(crate) use keyspace::{Environment, Keyspace};

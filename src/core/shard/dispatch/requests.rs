@@ -19,7 +19,7 @@ use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
 use crate::shard::features::admin::{census, cut};
 use crate::shard::features::eviction::levels;
-use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, SpanningOp, conversion};
+use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
 use crate::shard::replication::dedup::outcome::OutcomeOp;
@@ -80,7 +80,7 @@ impl Features {
             }
             Path::Redis => self.redis.begin(cx, Origin::Client(ticket), *request),
             Path::Spanning => {
-                SpanningOp::begin(cx, Origin::Client(ticket), *request, Vec::new(), None);
+                self.redis.span(cx, Origin::Client(ticket), *request, Vec::new());
                 Ok(())
             }
             Path::ChangeFeed => self.observers.with(cx, |cx, observers| {

@@ -1,8 +1,10 @@
 //! The steps of a transaction across partitions, which its coordinator sends to the leaders of
 //! their logs. `consensus/intents/` describes the protocol. Every step may be sent again.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::consensus::Registration;
 use crate::api::RequestId;
@@ -14,7 +16,7 @@ use crate::causality::Actor;
 use crate::hash::{Key, PartitionId, Token};
 use crate::redis::notifications::KeyEvent;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) id: AttemptId,
     /// The keys that the step reads, checks or writes in this partition, each once.
@@ -23,6 +25,8 @@ pub(crate) struct Step {
     pub(crate) watched: Vec<(Key, Version)>,
     /// The client's request, if it may write. A read step carries it only to the home partition.
     pub(crate) request: Option<RequestName>,
+    /// The results to store with the step's part. They need a `request`, and feature level 6.
+    pub(crate) results: Vec<MemberResult>,
     /// A blocked client. A read waits for its turn, and a successful validation registers it.
     pub(crate) registration: Option<Registration>,
     /// How long others wait for the coordinator's next step, in milliseconds.
@@ -105,11 +109,57 @@ pub(crate) struct RequestName {
     pub(crate) is_retry: bool,
 }
 
+/// The request of a group's member, and its encoded reply.
+pub(crate) type MemberResult = (RequestName, Bytes);
+
+/// How a step's `request` and `results` are sent. The first two variants encode like the released
+/// `Option`.
+#[derive(Serialize, Deserialize)]
+enum Requests<'a> {
+    None,
+    One(RequestName),
+    Group(RequestName, Cow<'a, [MemberResult]>),
+}
+
+impl Serialize for Step {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { id, keys, watched, request, results, registration, patience_ms, action } = self;
+        let requests = match *request {
+            None => Requests::None,
+            Some(name) if results.is_empty() => Requests::One(name),
+            Some(name) => Requests::Group(name, Cow::Borrowed(results)),
+        };
+        (id, keys, watched, requests, registration, patience_ms, action).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Step {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let (id, keys, watched, requests, registration, patience_ms, action) =
+            Deserialize::deserialize(deserializer)?;
+        let (request, results) = match requests {
+            Requests::None => (None, Vec::new()),
+            Requests::One(name) => (Some(name), Vec::new()),
+            Requests::Group(name, results) => (Some(name), results.into_owned()),
+        };
+        Ok(Self { id, keys, watched, request, results, registration, patience_ms, action })
+    }
+}
+
 impl Step {
     /// A step without keys.
     pub(crate) fn new(id: AttemptId, action: Action) -> Self {
         let (keys, watched) = (Vec::new(), Vec::new());
-        Self { id, keys, watched, request: None, registration: None, patience_ms: 0, action }
+        Self {
+            id,
+            keys,
+            watched,
+            request: None,
+            results: Vec::new(),
+            registration: None,
+            patience_ms: 0,
+            action,
+        }
     }
 
     /// Whether the step usually needs a log entry.
@@ -138,7 +188,8 @@ impl Step {
         } else {
             0
         };
-        carried + self.keys.iter().map(|key| key.bytes.len()).sum::<usize>()
+        let results = self.results.iter().map(|(_, reply)| reply.len()).sum::<usize>();
+        carried + results + self.keys.iter().map(|key| key.bytes.len()).sum::<usize>()
     }
 }
 

@@ -67,14 +67,17 @@ impl Workload {
         vec![self.operation(Form::Watch(number), vec![watch]), transaction]
     }
 
-    /// For one burst in ten, the node through which every client sends a script.
+    /// For one burst in five, the node through which every client sends a transaction.
     pub(super) fn node_for_group(&mut self, burst: u32, nodes: usize) -> Option<usize> {
-        let is_due = (self.round.number + u64::from(burst)).is_multiple_of(10);
+        let is_due = (self.round.number + u64::from(burst)).is_multiple_of(5);
         is_due.then(|| self.random.random_range(0..nodes))
     }
 
-    /// A script that may share its commit with those of other clients, and then plain requests.
+    /// A transaction that may share its commit with others, and then plain requests.
     pub(super) fn group_member(&mut self) -> Vec<Operation> {
+        if self.random.random_ratio(3, 4) {
+            return [self.transaction(), self.series()].concat();
+        }
         let declared = self.random.random_range(2..=KEYS.len());
         let aborts = self.random.random_ratio(1, 8);
         let form = if aborts { Form::AbortedScript(declared) } else { Form::Script(declared) };

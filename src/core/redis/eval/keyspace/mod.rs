@@ -7,6 +7,7 @@
 //! The run goes on for a while as if they were absent, only to find more of them, so that few runs
 //! are needed. Source: the reconnaissance queries of Thomson et al., "Calvin", SIGMOD 2012.
 
+pub(super) mod footprint;
 pub(super) mod journal;
 pub(super) mod meter;
 pub(super) mod stored;
@@ -35,6 +36,7 @@ use crate::redis::notifications::KeyEvent;
 use crate::redis::receivers::Audience;
 use crate::redis::trace::Trace;
 use crate::redis::{Arguments, Refusal, Value, aborted, pubsub};
+use footprint::Footprint;
 use journal::{Edit, Journal, state_of};
 use stored::Data;
 
@@ -73,6 +75,8 @@ pub(crate) struct Keyspace<'k> {
     pub(super) statement: usize,
     /// `None` unless keyspace events are wanted.
     journal: Option<Box<Journal>>,
+    /// `None` unless several transactions share the keyspace.
+    footprint: Option<Box<Footprint>>,
     meter: Meter,
     random: Xoshiro256PlusPlus,
     /// The source that the current command names, if it is an EVALSHA or an FCALL.
@@ -162,6 +166,7 @@ impl<'k> Keyspace<'k> {
             trace: None,
             statement: 0,
             journal: None,
+            footprint: None,
             meter,
             random: Xoshiro256PlusPlus::seed_from_u64(environment.seed),
             cached_script: None,
@@ -384,7 +389,7 @@ impl<'k> Keyspace<'k> {
         self.read(key).stored.as_ref()
     }
 
-    pub(super) fn exists(&mut self, key: &Key) -> bool {
+    pub(crate) fn exists(&mut self, key: &Key) -> bool {
         self.get(key).is_some()
     }
 
@@ -625,7 +630,11 @@ impl<'k> Keyspace<'k> {
             self.missing.push(key.clone());
             self.keys.insert(key.clone(), KeyState::new(None));
         }
-        self.keys.get_mut(key).expect("it was there or was added")
+        let state = self.keys.get_mut(key).expect("it was there or was added");
+        if let Some(footprint) = &mut self.footprint {
+            footprint.add(key, state);
+        }
+        state
     }
 
     /// Returns whether the key could be loaded.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::directory::Directory;
@@ -22,7 +23,9 @@ use crate::redis::merge;
 use crate::redis::notifications::KeyEvent;
 use crate::shard::protocol::consensus::payload_bytes;
 use crate::shard::protocol::encode;
-use crate::shard::protocol::steps::{Change, KeyValue, Part, RequestName, Step, Version};
+use crate::shard::protocol::steps::{
+    Change, KeyValue, MemberResult, Part, RequestName, Step, Version,
+};
 use crate::shard::view::ShardView;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,6 +37,9 @@ pub(crate) struct Staged {
     pub(crate) writes: Vec<StagedWrite>,
     pages: PageWrites,
     key_events: Vec<KeyEvent>,
+    /// The results of a group's members. If there are any, they follow the released encoding.
+    #[serde(skip)]
+    pub(crate) results: Vec<MemberResult>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,6 +56,16 @@ pub(crate) struct StagedWrite {
 impl Staged {
     /// No plain write can have come between the intent's read and its locks.
     pub(crate) const ANY_VERSIONS: u64 = 0;
+
+    pub(crate) fn encode(&self) -> Bytes {
+        if self.results.is_empty() { encode(self) } else { encode(&(self, &self.results)) }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (staged, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        let results = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
+        Some(Self { results, ..staged })
+    }
 }
 
 impl Workspace {
@@ -145,6 +161,7 @@ impl Workspace {
             writes,
             pages: part.pages.clone(),
             key_events: part.key_events.clone(),
+            results: step.results.clone(),
         })
     }
 

@@ -19,6 +19,11 @@
 //! Source: presumed abort, in Mohan et al., "Transaction Management in the R* Distributed Database
 //! Management System", 1986.
 //!
+//! A first attempt skips the read where it only overwrites keys, except at its home. Its prepare
+//! then gets a permit when it first runs, unless the coordinator has sent it twice. So the attempt
+//! commits only if no copy that could still get a permit is on its way. A copy that arrives after
+//! an abort leaves an intent, which the finisher drops.
+//!
 //! # Plain writes
 //!
 //! A plain write may be acknowledged between a prepare's majority read and its vote. So the step
@@ -218,13 +223,13 @@ impl Intents {
     /// The writes of an intent; `None` if there is none, or if they were lost.
     fn staged(&self, id: AttemptId) -> Option<Staged> {
         let bytes = self.intent(id)?.writes.as_ref().or_else(|| self.large.get(&id))?;
-        postcard::from_bytes(bytes).ok()
+        Staged::decode(bytes)
     }
 
     /// Stores an intent in place of that of an earlier attempt.
     fn insert(&mut self, mut intent: Intent, staged: &Staged) {
         self.remove(intent.id);
-        let writes = encode(staged);
+        let writes = staged.encode();
         if writes.len() <= INLINE_BYTES_MAX && self.ledger.intents.len() < INLINE_INTENTS_MAX {
             intent.writes = Some(writes);
         } else {

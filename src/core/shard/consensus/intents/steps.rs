@@ -60,6 +60,9 @@ impl StepRun<'_, '_, '_, '_> {
     pub(crate) fn run(mut self, step: &mut Step) -> Result<Option<StepReply>, Fault> {
         let until = self.env.now().plus_ms(step.patience_ms.into());
         self.intents.reservations.renew(step.id.age, until);
+        if !self.admit_unread(step) {
+            return Ok(Some(StepReply::Conflict));
+        }
         let outcome = match &step.action {
             Action::Read { wanted, .. } => self.read(step, wanted),
             Action::Validate(versions) => self.validate(step, versions),
@@ -89,6 +92,34 @@ impl StepRun<'_, '_, '_, '_> {
                 Ok(None)
             }
         }
+    }
+
+    /// Gives a permit to a prepare that follows no read. Returns `false` if it may not have one.
+    /// The step keeps the permit, so it gets no new one if it runs again after its attempt ended.
+    fn admit_unread(&mut self, step: &mut Step) -> bool {
+        if !matches!(step.action, Action::Prepare { permit: Permit::UNREAD, .. }) {
+            return true;
+        }
+        let mut intents = self.intents.ledger.intents.iter();
+        if self.is_repeated || intents.any(|intent| intent.id.age == step.id.age) {
+            return false;
+        }
+        sometimes!("a partition was prepared without a read");
+        let fresh = Permit(self.env.cx.random.random());
+        let granted = self.intents.permits.grant(step, fresh, self.env.now());
+        if let Action::Prepare { permit, .. } = &mut step.action {
+            *permit = granted.unwrap_or_default();
+        }
+        granted.is_some()
+    }
+
+    /// Whether the id of a group's member may have been used before.
+    fn knows_member(&self, step: &Step) -> bool {
+        step.results.iter().any(|&(name, _)| {
+            let is_home = name.token.partition(self.env.quorums.partitions) == self.env.partition;
+            let is_retry = is_home && (name.is_retry || self.results.may_be_overtaken(name.id));
+            self.results.replay_step(RequestName { is_retry, ..name }, &step.keys).is_some()
+        })
     }
 
     fn read(&mut self, step: &Step, wanted: &Wanted) -> Outcome {
@@ -339,7 +370,7 @@ impl StepRun<'_, '_, '_, '_> {
         if self.intents.ledger.intents.len() + self.intents.ledger.decisions.len() >= INTENTS_MAX {
             return Err(overloaded("a partition has too many unfinished transactions"));
         }
-        if !self.look_at_keys(step)? {
+        if !self.look_at_keys(step)? || self.knows_member(step) {
             return Ok(Some(StepReply::WatchFailed));
         }
         let is_current = step.keys.iter().zip(&part.uses).all(|(key, used)| {
@@ -365,9 +396,14 @@ impl StepRun<'_, '_, '_, '_> {
         Ok(Some(staged).filter(|staged| !self.workspace.has_overtaken(staged)))
     }
 
-    fn apply(&mut self, staged: Staged) -> Outcome {
+    fn apply(&mut self, mut staged: Staged) -> Outcome {
+        let results = std::mem::take(&mut staged.results);
         let store = &mut |id| self.env.read_page(self.pages, id);
-        Ok(StepReply::Done(self.workspace.apply_staged(store, staged, self.corrupt)?))
+        let events = self.workspace.apply_staged(store, staged, self.corrupt)?;
+        for (name, reply) in results {
+            self.results.remember_step(name, reply);
+        }
+        Ok(StepReply::Done(events))
     }
 
     /// The reply to a step that has taken effect before, at some dot up to the newest.

@@ -13,8 +13,8 @@ use crate::limits::{INTENT_PATIENCE_MS, INTENTS_MAX};
 use crate::shard::calls::log_requests::submit_step;
 use crate::shard::protocol::ledger::Ledger;
 use crate::shard::protocol::steps::{
-    Action, AttemptId, Change, Fetched, Home, KeyUse, KeyValue, Part, RequestName, Resolution,
-    Step, StepReply, Wanted,
+    Action, AttemptId, Change, Fetched, Home, KeyUse, KeyValue, Part, Permit, RequestName,
+    Resolution, Step, StepReply, Wanted,
 };
 use crate::shard::protocol::{Copies, LEDGER_BUCKET, Origin, Output, Ticket, encode};
 use crate::shard::replica::Table;
@@ -180,6 +180,25 @@ fn late_copies_of_the_steps_apply_nothing_again() {
     assert_eq!(run(world, &counter(), prepare), StepReply::Conflict);
     attempt.resolve(world, Resolution::Commit);
     assert_eq!(count(&world.call(0, increment())), 12);
+}
+
+/// The first copy could arrive after the commit, and prepare the same writes again.
+#[test]
+fn a_prepare_without_a_read_succeeds_unless_it_was_sent_twice() {
+    for is_first_lost in [false, true] {
+        let world = &mut two_logs();
+        world.call(COORDINATOR, increment());
+        let home = Home { partition: partition(&home_key()), log: Actor(0) };
+        let action = Action::Prepare { permit: Permit::UNREAD, home, part: blind_set("10") };
+        if is_first_lost {
+            world.cut.extend([(0, COORDINATOR), (1, COORDINATOR)]);
+        }
+        let ticket = send(world, &counter(), step(born(1), &counter(), action));
+        pass(world, 50);
+        world.cut.clear();
+        let reply = StepReply::from_reply(reply_to(world, ticket));
+        assert_eq!(reply.as_ref().is_ok_and(is_done), !is_first_lost, "{reply:?}");
+    }
 }
 
 #[test]

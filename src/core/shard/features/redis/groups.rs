@@ -1,24 +1,20 @@
-//! Group commit for scripts across partitions that have the same first key.
+//! Group commit for transactions across partitions that have a key in common.
 //!
-//! Such scripts would take turns on that key, each with a two-phase commit. So while one is under
-//! way, those that arrive at its shard form a *group*, which then runs as one transaction. The
-//! transaction begins after all of them have arrived and ends before any is answered, so their
-//! order is valid.
-//!
-//! The rules of a pipeline's runs apply (`wire/pipeline/runs.rs`). After a refusal, which has
-//! applied nothing, each member runs alone. An unknown outcome is that of all members.
+//! Such transactions would take turns on that key, each with a two-phase commit. So while one is
+//! under way, those that arrive at its shard form a *group*, which then runs as one transaction
+//! (`spanning/group.rs`). The groups of different shards take turns at the key's leader.
 
-use super::{Redis, TransactionOp};
-use crate::api::transaction::{Impact, Transaction};
-use crate::api::{Outcome, Reply, Request};
-use crate::hash::Key;
-use crate::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
-use crate::marks::sometimes;
-use crate::redis::transaction::first_named_key;
-use crate::redis::{Evaluated, Value};
+use std::collections::BTreeMap;
+
+use super::Redis;
+use crate::api::size::Size;
+use crate::api::{Capability, Consistency, Request};
+use crate::hash::{BucketId, Key, Token};
+use crate::limits::{GROUP_KEYS_MAX, GROUP_MEMBERS_MAX, RUN_BYTES_MAX};
+use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
+use crate::shard::features::spanning::{Group, Member};
 use crate::shard::protocol::{Message, Origin, Seq};
-use crate::shard::view::plan::is_spanning_script;
 use crate::time::Mono;
 
 /// The longest that a group waits for the one before it, in milliseconds.
@@ -28,41 +24,131 @@ const WAIT_MS_MAX: u64 = 1_000;
 /// up to a limit.
 const LINGER_DIVISOR: u64 = 8;
 const LINGER_MS_MAX: u64 = 20;
-/// The most keys that a script in a group may declare.
-const KEYS_MAX: usize = 64;
 
-#[derive(Debug)]
-pub(super) struct GroupOp {
-    id: OperationId,
-    key: Key,
-    members: Vec<Member>,
-    stage: GroupStage,
+/// The newest group that wants each key.
+pub(super) type Lines = BTreeMap<(Token, Terms), OperationId>;
+
+/// The options that the members of a group have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Terms {
+    bucket: Option<BucketId>,
+    consistency: (Consistency, Option<u8>, Option<u8>),
+    /// A chosen timeout, rounded up to a power of two. A group has the time of its most hurried
+    /// member.
+    timeout_ms: Option<u32>,
 }
 
-/// A script, or a run of scripts from one connection.
-#[derive(Clone, Debug)]
-pub(super) struct Member {
-    pub(super) origin: Origin,
-    pub(super) request: Request,
-    pub(super) scripts: Transaction,
+#[derive(Debug)]
+struct GroupOp {
+    id: OperationId,
+    terms: Terms,
+    members: Vec<Member>,
+    /// The keys for which the group is entered in [`Lines`].
+    tokens: Vec<Token>,
+    /// The keys and bytes of the members.
+    size: Size,
+    /// The groups that wait for this one.
+    followers: Vec<OperationId>,
+    stage: GroupStage,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum GroupStage {
-    Gathering { until: Mono },
-    Running { since: Mono },
+    Gathering {
+        until: Mono,
+    },
+    /// `only` is the origin of a member that has the group to itself.
+    Running {
+        since: Mono,
+        only: Option<Origin>,
+    },
 }
 
-/// The key of the group that a transaction joins, if it may share a commit with other clients.
-pub(super) fn key_of(cx: &Context<'_>, request: &Request, scripts: &Transaction) -> Option<Key> {
-    let may_share = is_spanning_script(scripts, cx.view.layout()?)
-        && scripts.impact != Impact::Reads
-        && scripts.scope.is_none()
-        && scripts.keys.len() <= KEYS_MAX * scripts.statements.len()
-        && request.request_id.is_none()
-        && request.session.is_none()
-        && !request.is_timeout_chosen;
-    if may_share { first_named_key(scripts) } else { None }
+impl Redis {
+    /// Starts a request across partitions, or lets it wait for others that want one of its keys.
+    /// A script is expected to use the keys in `guesses`.
+    pub(crate) fn span(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        guesses: Vec<Key>,
+    ) {
+        let member = Member::new(cx.now.mono, origin, request, guesses);
+        if may_share(cx, &member) {
+            join(cx, &mut self.groups, member);
+        } else {
+            member.begin_alone(cx);
+        }
+    }
+}
+
+/// Readers need no commit, and a session needs the events of its own keys.
+fn may_share(cx: &Context<'_>, member: &Member) -> bool {
+    if planted(ExtraBug::CommitsNotShared) {
+        return false;
+    }
+    member.command.is_write()
+        && member.request.session.is_none()
+        && (member.id().is_none() || cx.view.supports(Capability::GroupResults))
+        && member
+            .transaction()
+            .is_none_or(|own| own.relocation().is_none() && own.listing.is_none())
+        && fits(Size::default(), member).is_some()
+}
+
+/// The size of a group with one more member, unless that is too much.
+fn fits(size: Size, member: &Member) -> Option<Size> {
+    let keys = size.keys + member.keys().count();
+    let bytes = size.bytes + Size::of_command(&member.command).bytes;
+    (keys <= GROUP_KEYS_MAX && bytes <= RUN_BYTES_MAX).then_some(Size { keys, bytes, ..size })
+}
+
+/// Adds a member to a group that is gathering for one of its keys, or else opens a group.
+fn join(cx: &mut Context<'_>, lines: &mut Lines, mut member: Member) {
+    let (terms, now) = (Terms::of(&member), cx.now.mono);
+    let mut rivals = BTreeMap::new();
+    for key in member.keys() {
+        if let Some(&id) = lines.get(&(key.token, terms)) {
+            rivals.entry(id).or_insert_with(|| key.clone());
+        }
+    }
+    let mut ahead = None;
+    for (id, key) in rivals {
+        let mut group = cx.operations.take_as::<GroupOp>(id).expect("a group in line is waiting");
+        if matches!(group.stage, GroupStage::Gathering { .. }) {
+            if group.accepts(&member) {
+                member.guesses.extend(group.members.is_empty().then_some(key));
+                group.add(lines, member);
+                return cx.wait(id, Some(group));
+            }
+            group.stage = GroupStage::Gathering { until: now };
+        }
+        cx.wait(id, Some(group));
+        ahead = Some((id, key));
+    }
+    let wait_ms = terms.timeout_ms.map_or(WAIT_MS_MAX, |ms| WAIT_MS_MAX.min(u64::from(ms) / 8));
+    let mut group = GroupOp::new(cx, terms, now.plus_ms(wait_ms));
+    let Some((ahead, key)) = ahead else {
+        group.add(lines, member);
+        return cx.start(group.id, group, |group, cx| group.run(cx, lines));
+    };
+    member.guesses.push(key);
+    group.add(lines, member);
+    let mut leader = cx.operations.take_as::<GroupOp>(ahead).expect("it was put back");
+    leader.followers.push(group.id);
+    cx.wait(ahead, Some(leader));
+    cx.wait(group.id, Some(group));
+}
+
+impl Terms {
+    fn of(Member { request, command, .. }: &Member) -> Self {
+        Self {
+            bucket: command.bucket(),
+            consistency: (request.level, request.r, request.w),
+            timeout_ms: request.is_timeout_chosen.then(|| request.left_ms.next_power_of_two()),
+        }
+    }
 }
 
 impl Operation for GroupOp {
@@ -75,14 +161,15 @@ impl Operation for GroupOp {
 
     fn step(self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis, event: Event) -> Next<Self> {
         match (self.stage, event) {
-            (GroupStage::Gathering { .. }, Event::Timer) => self.run(cx, redis),
+            (GroupStage::Gathering { .. }, Event::Timer) => self.run(cx, &mut redis.groups),
             (
-                GroupStage::Running { since },
+                GroupStage::Running { since, only },
                 Event::Answer(by, Message::ForwardReply { reply, .. }),
             ) if cx.view.is_me(by.from) => {
-                self.schedule_next(cx, redis, since);
-                answer(cx, redis, self.members, *reply);
-                None
+                if let Some(origin) = only {
+                    cx.answer(origin, Seq(0), *reply);
+                }
+                self.end(cx, &mut redis.groups, since, only.is_none())
             }
             _ => Some(self),
         }
@@ -90,123 +177,80 @@ impl Operation for GroupOp {
 }
 
 impl GroupOp {
-    /// Adds a member to the newest group of a key. If the key has none, the member runs at once.
-    pub(super) fn join(cx: &mut Context<'_>, redis: &mut Redis, key: Key, member: Member) {
-        let newest = redis.groups.get(&key).and_then(|&id| cx.operations.take_as::<Self>(id));
-        let until = cx.now.mono.plus_ms(WAIT_MS_MAX);
-        let Some(mut group) = newest else {
-            let group = Box::new(Self::new(cx, redis, key, vec![member], until));
-            return cx.start(group.id, group, |group, cx| group.run(cx, redis));
-        };
-        if matches!(group.stage, GroupStage::Running { .. }) {
-            let next = Box::new(Self::new(cx, redis, key, vec![member], until));
-            cx.wait(next.id, Some(next));
-        } else if group.accepts(&member) {
-            group.members.push(member);
-        } else {
-            let next = Box::new(Self::new(cx, redis, key, vec![member], until));
-            cx.wait(next.id, Some(next));
-            group.stage = GroupStage::Gathering { until: cx.now.mono };
-        }
-        cx.wait(group.id, Some(group));
-    }
-
-    fn new(
-        cx: &mut Context<'_>,
-        redis: &mut Redis,
-        key: Key,
-        members: Vec<Member>,
-        until: Mono,
-    ) -> Self {
-        let id = cx.operations.open();
-        redis.groups.insert(key.clone(), id);
-        Self { id, key, members, stage: GroupStage::Gathering { until } }
+    fn new(cx: &mut Context<'_>, terms: Terms, until: Mono) -> Box<Self> {
+        let (id, stage) = (cx.operations.open(), GroupStage::Gathering { until });
+        let (members, tokens, followers) = (Vec::new(), Vec::new(), Vec::new());
+        Box::new(Self { id, terms, members, tokens, size: Size::default(), followers, stage })
     }
 
     fn accepts(&self, member: &Member) -> bool {
-        let terms = |Member { request, scripts, .. }: &Member| {
-            (request.level, request.r, request.w, scripts.impact, scripts.value_bytes_max)
-        };
-        let all = || self.members.iter().chain([member]).map(|member| &member.scripts);
-        self.members.first().is_none_or(|first| {
-            terms(first) == terms(member)
-                && all().map(|scripts| scripts.statements.len()).sum::<usize>() <= RUN_COMMANDS_MAX
-                && all().map(Transaction::bytes).sum::<usize>() <= RUN_BYTES_MAX
-        })
+        let is_new = |id| self.members.iter().all(|other| other.id() != Some(id));
+        self.members.len() < GROUP_MEMBERS_MAX
+            && fits(self.size, member).is_some()
+            && member.id().is_none_or(is_new)
     }
 
-    fn run(mut self: Box<Self>, cx: &mut Context<'_>, redis: &mut Redis) -> Next<Self> {
-        let Some((first, others)) = self.members.split_first() else {
-            // An empty group accepts anyone, so it is still the newest.
-            redis.groups.remove(&self.key);
-            return None;
-        };
-        let mut all = Member { origin: cx.origin_of(self.id, 0), ..first.clone() };
-        for Member { scripts, .. } in others {
-            all.scripts.statements.extend_from_slice(&scripts.statements);
-            all.scripts.keys.extend_from_slice(&scripts.keys);
-            all.scripts.is_traced |= scripts.is_traced;
+    fn add(&mut self, lines: &mut Lines, member: Member) {
+        if self.members.is_empty() {
+            self.leave(lines);
         }
-        all.scripts.keys.sort_unstable();
-        all.scripts.keys.dedup();
-        all.begin(cx, redis);
-        self.stage = GroupStage::Running { since: cx.now.mono };
+        for key in member.keys() {
+            if lines.insert((key.token, self.terms), self.id) != Some(self.id) {
+                self.tokens.push(key.token);
+            }
+        }
+        self.size = fits(self.size, &member).unwrap_or(Size { keys: GROUP_KEYS_MAX, ..self.size });
+        self.members.push(member);
+    }
+
+    fn run(mut self: Box<Self>, cx: &mut Context<'_>, lines: &mut Lines) -> Next<Self> {
+        let (mut members, done) = (std::mem::take(&mut self.members), cx.origin_of(self.id, 0));
+        let mut only = None;
+        if members.len() > 1 {
+            Group::begin(cx, done, members);
+        } else if let Some(mut member) = members.pop() {
+            only = Some(std::mem::replace(&mut member.origin, done));
+            member.begin_alone(cx);
+        } else {
+            // An empty group accepts anyone, so it has no followers.
+            self.leave(lines);
+            return None;
+        }
+        self.stage = GroupStage::Running { since: cx.now.mono, only };
         Some(self)
     }
 
-    /// Sets when the group after this one begins. A client that had the key to itself never waits.
-    fn schedule_next(&self, cx: &mut Context<'_>, redis: &mut Redis, since: Mono) {
+    /// Sets when the next groups begin. If there is none and the commit `was_shared`, this group
+    /// gathers again. So a client that had its keys to itself never waits.
+    fn end(
+        mut self: Box<Self>,
+        cx: &mut Context<'_>,
+        lines: &mut Lines,
+        since: Mono,
+        was_shared: bool,
+    ) -> Next<Self> {
         let now = cx.now.mono;
         let due = now.plus_ms((now.ms_since(since) / LINGER_DIVISOR).min(LINGER_MS_MAX));
-        let Some(&newest) = redis.groups.get(&self.key) else { return };
-        if let Some(mut next) = cx.operations.take_as::<Self>(newest) {
+        if was_shared && self.followers.is_empty() {
+            (self.stage, self.size) = (GroupStage::Gathering { until: due }, Size::default());
+            return Some(self);
+        }
+        for &id in &self.followers {
+            let Some(mut next) = cx.operations.take_as::<Self>(id) else { continue };
             if let GroupStage::Gathering { until } = &mut next.stage {
                 *until = due.min(*until);
             }
-            cx.wait(newest, Some(next));
-        } else if self.members.len() > 1 {
-            let next = Box::new(Self::new(cx, redis, self.key.clone(), Vec::new(), due));
-            cx.wait(next.id, Some(next));
-        } else {
-            redis.groups.remove(&self.key);
+            cx.wait(id, Some(next));
         }
+        self.leave(lines);
+        None
     }
-}
 
-impl Member {
-    fn begin(self, cx: &mut Context<'_>, redis: &mut Redis) {
-        if let Err(fault) = TransactionOp::begin(cx, redis, self.origin, self.request, self.scripts)
-        {
-            cx.fail(self.origin, fault);
-        }
-    }
-}
-
-/// Gives each member its part of the group's reply.
-fn answer(cx: &mut Context<'_>, redis: &mut Redis, members: Vec<Member>, reply: Reply) {
-    if let [only] = &members[..] {
-        return cx.answer(only.origin, Seq(0), reply);
-    }
-    // A run has a result for each script, even an unknown one. A lost result is a fault.
-    let mut values = Evaluated::in_reply(&reply).into_iter().flat_map(Evaluated::answers).cloned();
-    let mut traces = Evaluated::in_reply(&reply).into_iter().flat_map(|result| &result.trace);
-    for member in members {
-        if let Reply::Evaluated { result, written } = &reply {
-            sometimes!("scripts of several clients shared a commit");
-            let value = if member.scripts.is_run() {
-                Value::Array(values.by_ref().take(member.scripts.statements.len()).collect())
-            } else {
-                values.next().expect("each script has a result")
-            };
-            let trace = traces.by_ref().take(member.scripts.statements.len()).cloned().collect();
-            let own = Evaluated { is_confined: result.is_confined, trace, ..Evaluated::of(value) };
-            let own = Reply::Evaluated { result: Box::new(own), written: written.clone() };
-            cx.answer(member.origin, Seq(0), own);
-        } else if matches!(&reply, Reply::Fault(fault) if fault.outcome() == Outcome::Refused) {
-            sometimes!("the scripts of a refused group ran alone");
-            member.begin(cx, redis);
-        } else {
-            cx.answer(member.origin, Seq(0), reply.clone());
+    fn leave(&mut self, lines: &mut Lines) {
+        for place in self.tokens.drain(..).map(|token| (token, self.terms)) {
+            if lines.get(&place) == Some(&self.id) {
+                lines.remove(&place);
+            }
         }
     }
 }

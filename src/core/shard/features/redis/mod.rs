@@ -3,7 +3,7 @@
 //! | where | what |
 //! | --- | --- |
 //! | `transaction` | sends a transaction to the log of its partition, or writes it as a batch |
-//! | `groups` | lets scripts across partitions that wait for one key share a commit |
+//! | `groups` | lets transactions across partitions that wait for one key share a commit |
 //! | `blocking` | makes one attempt of a blocking command, and waits |
 //! | `broadcast` | takes published messages and scripts to every shard of every node |
 //! | `functions`, `receivers` | fetch the libraries and counts of subscribers that scripts need |
@@ -23,18 +23,15 @@ mod scripts;
 mod subscriptions;
 mod transaction;
 
-use std::collections::BTreeMap;
-
 use super::tracking::Tracking;
 use crate::api::transaction::Notice;
 use crate::api::{Command, Fault, Op, Request};
-use crate::hash::{BucketId, Key};
-use crate::shard::calls::{Context, OperationId};
+use crate::hash::BucketId;
+use crate::shard::calls::Context;
 use crate::shard::protocol::Origin;
 use crate::shard::protocol::consensus::{Body, Envelope};
 pub(crate) use blocking::{end_waits, sleeping_clients};
 pub(crate) use broadcast::BroadcastOp;
-use groups::{GroupOp, Member};
 use scripts::Scripts;
 use subscriptions::Subscriptions;
 use transaction::TransactionOp;
@@ -48,8 +45,7 @@ pub(crate) struct Redis {
     scripts: Scripts,
     functions: functions::Functions,
     leases: leases::Leases,
-    /// The newest group of scripts with each first key.
-    groups: BTreeMap<Key, OperationId>,
+    groups: groups::Lines,
     /// `None` while no client tracks keys.
     pub(crate) tracking: Option<Box<Tracking>>,
 }
@@ -62,7 +58,7 @@ impl Redis {
             subscriptions,
             scripts,
             functions: functions::Functions::default(),
-            groups: BTreeMap::new(),
+            groups: groups::Lines::new(),
             tracking: None,
             leases: leases::Leases::default(),
         }
@@ -109,12 +105,6 @@ impl Redis {
         };
         if functions::are_used_by(&transaction) {
             return functions::begin(cx, self, origin, request, transaction);
-        }
-        if transaction.has_script
-            && let Some(key) = groups::key_of(cx, &request, &transaction)
-        {
-            GroupOp::join(cx, self, key, Member { origin, request, scripts: transaction });
-            return Ok(());
         }
         TransactionOp::begin(cx, self, origin, request, transaction)
     }

@@ -26,7 +26,7 @@ use crate::redis::transaction::{add_missing_keys, check_feature_level};
 use crate::redis::{Arguments, Evaluated, Value, cannot_list, eval, receivers, script, trace};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::spanning::batches::EarlierBatchOp;
-use crate::shard::features::{BroadcastOp, Redis, SpanningOp};
+use crate::shard::features::{BroadcastOp, Redis};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::shard::replication::convergent::block::Block;
 use crate::shard::replication::{Deletion, batch, read};
@@ -221,7 +221,7 @@ impl TransactionOp {
     ) -> Result<Next<Self>, Fault> {
         match path {
             TransactionPath::Log => self.submit(cx, transaction)?,
-            TransactionPath::Spanning => self.span(cx, transaction, Vec::new()),
+            TransactionPath::Spanning => self.span(cx, redis, transaction, Vec::new()),
             TransactionPath::SpanningUnlessBatch(id) => {
                 let (origin, first) = (cx.origin_of(self.id, EARLIER_BATCH), &transaction.keys[0]);
                 EarlierBatchOp::begin(cx, origin, id, first, self.request.left_ms)?;
@@ -265,17 +265,23 @@ impl TransactionOp {
             self.stage = Stage::Preparing(preparation);
             return self.prepare(cx, redis);
         }
-        self.span(cx, preparation.transaction, Vec::new());
+        self.span(cx, redis, preparation.transaction, Vec::new());
         Some(self)
     }
 
     /// Runs the transaction across partitions. A script is expected to use the keys in `guesses`.
-    fn span(&mut self, cx: &mut Context<'_>, transaction: Transaction, guesses: Vec<Key>) {
+    fn span(
+        &mut self,
+        cx: &mut Context<'_>,
+        redis: &mut Redis,
+        transaction: Transaction,
+        guesses: Vec<Key>,
+    ) {
         self.script = transaction.has_script.then(|| transaction.clone());
         self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
         let request =
             self.request(cx, Op::Conditional(Box::new(Command::Transaction(transaction))));
-        SpanningOp::begin(cx, cx.origin_of(self.id, COMMIT), request, guesses, None);
+        redis.span(cx, cx.origin_of(self.id, COMMIT), request, guesses);
         self.stage = Stage::Spanning;
     }
 
@@ -331,7 +337,7 @@ impl TransactionOp {
             (Stage::Committing(None) | Stage::Spanning, COMMIT, reply) => {
                 match (self.script.take(), reply) {
                     (Some(script), Reply::Internal(InternalReply::NeedsPartitions(keys))) => {
-                        self.span(cx, script, keys);
+                        self.span(cx, redis, script, keys);
                         Some(self)
                     }
                     (_, reply) => cx.finish(self.origin, reply),
@@ -361,7 +367,7 @@ impl TransactionOp {
         } else if FaultReason::of(&fault) == Some(FaultReason::KeyInUse)
             && let Some(script) = self.script.take_if(|script| may_wait_across_partitions(script))
         {
-            self.span(cx, script, Vec::new());
+            self.span(cx, redis, script, Vec::new());
             return Some(Box::new(self));
         }
         match (FaultReason::of(&fault), self.script.take()) {

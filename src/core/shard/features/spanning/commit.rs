@@ -80,7 +80,7 @@ impl Commit {
         fetches: &Fetches,
         home: Home,
     ) -> Self {
-        let stores_result = subject.has_given_id() && !matches!(plan.reply, Reply::Fault(_));
+        let stores_result = subject.stores_results() && !matches!(plan.reply, Reply::Fault(_));
         if !stores_result && !plan.writes() {
             // A session must never see less than it has read here.
             if let Reply::Evaluated { result, .. } = &mut plan.reply
@@ -92,7 +92,8 @@ impl Commit {
             commit.validate(cx, (subject, rounds), shares, fetches);
             return commit;
         }
-        if !plan.shares.contains_key(&home.partition) {
+        // All tries of a request meet at its first key, also those that run in a group.
+        if subject.has_given_id() || !plan.shares.contains_key(&home.partition) {
             plan.lock(fetches, &subject.first);
         }
         let phase = CommitPhase::Preparing { since: cx.now.mono };

@@ -5,22 +5,24 @@
 //! transaction can overtake. Plain writes know no ages, so after a conflict with them an attempt
 //! only locks the keys, and the next one reads under those locks (`consensus/intents/pins.rs`).
 
+use std::collections::BTreeSet;
+
 use rand::RngExt;
 
 use super::commit::{Commit, CommitProgress, with_events};
 use super::evaluation::{Plan, evaluate};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
-use super::subject::Subject;
+use super::subject::{Subject, take_command};
 use crate::api::transaction::Arrival;
-use crate::api::{Capability, Command, Fault, FaultReason, Op, Outcome, Reply, Request};
+use crate::api::{Capability, Command, Fault, FaultReason, Outcome, Reply, Request};
 use crate::causality::{Actor, ActorExt};
-use crate::hash::{BucketId, Key, PartitionId};
+use crate::hash::{Key, PartitionId};
 use crate::legacy;
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::{Context, Event, Next, Operation};
 use crate::shard::protocol::consensus::Registration;
-use crate::shard::protocol::steps::{Action, Home, StepReply, Wanted};
+use crate::shard::protocol::steps::{Action, Home, Permit, StepReply, Wanted};
 use crate::shard::protocol::{Message, Origin, Seq};
 use crate::time::{Mono, Now};
 
@@ -140,22 +142,29 @@ impl SpanningOp {
         guesses: Vec<Key>,
         mut registration: Option<Registration>,
     ) {
-        let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
-        let command = if let Op::Batch { items, .. } = op {
-            Command::SetMany { items }
-        } else {
-            let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
-            *command
-        };
-        let time =
-            registration.as_ref().map_or_else(|| cx.timestamp(), |blocked| blocked.since.time);
-        let age = Arrival { time, serial: cx.random.random() };
         if let Some(registration) = &mut registration {
             registration.tokens.sort_unstable();
         }
+        let command = take_command(&mut request);
+        let subject = Subject { registration, ..Subject::new(cx, &request, command) };
+        Self::start(cx, origin, request, subject, guesses);
+    }
+
+    pub(super) fn start(
+        cx: &mut Context<'_>,
+        origin: Origin,
+        request: Request,
+        subject: Subject,
+        guesses: Vec<Key>,
+    ) {
+        let time = subject
+            .registration
+            .as_ref()
+            .map_or_else(|| cx.timestamp(), |blocked| blocked.since.time);
+        let age = Arrival { time, serial: cx.random.random() };
         let operation = Box::new(Self {
             origin: Some(origin),
-            subject: Subject { registration, ..Subject::new(cx, &request, command) },
+            subject,
             rounds: Rounds::new(cx, age, request),
             guesses,
             seed: cx.random.random(),
@@ -228,7 +237,19 @@ impl SpanningOp {
         let needs_all = !matches!(self.goal, Goal::RecordWatchFailure);
         let keys = self.subject.command.keys().chain(&self.guesses).filter(|_| needs_all);
         let keys = keys.chain([&self.subject.first]).cloned();
-        let fetches = Fetches::new(self.subject.partitions, keys);
+        let mut fetches = Fetches::new(self.subject.partitions, keys);
+        let mut unread = BTreeSet::new();
+        unread.extend(self.subject.take_unread(cx));
+        // The home must give out a permit, and contended keys need a place in line.
+        for key in self.guesses.iter().chain([&self.subject.first]) {
+            unread.remove(key);
+        }
+        for partition in fetches.skip(&unread) {
+            self.rounds.set_permit(partition, Permit::UNREAD);
+        }
+        if let Some(group) = &mut self.subject.group {
+            group.forget_run();
+        }
         self.read(cx, Box::new(Reading { fetches, log: Actor(0), time: None, resume: None }))
     }
 
@@ -266,9 +287,9 @@ impl SpanningOp {
         let mut plan = Plan::new(watch_failure());
         match &self.goal {
             Goal::Run => {
-                let first = || start_time(cx, &self.subject.command, fetches.unix_ms);
+                let first = || start_time(cx, self.subject.commands(), fetches.unix_ms);
                 let moment = (*reading.time.get_or_insert_with(first), self.seed);
-                let Some(ran) = evaluate(cx, &self.subject.command, fetches, moment) else {
+                let Some(ran) = evaluate(cx, &mut self.subject, fetches, moment) else {
                     return self.read(cx, reading);
                 };
                 if let Reply::Fault(fault) = &ran.reply
@@ -276,7 +297,8 @@ impl SpanningOp {
                 {
                     return self.end(cx, ran.reply);
                 }
-                if ran.has_read && self.subject.wanted == Wanted::Nothing {
+                if ran.has_read && self.subject.wanted == Wanted::Nothing || ran.needs_skipped_key()
+                {
                     self.subject.wanted = Wanted::Values;
                     return self.begin_attempt(cx);
                 }
@@ -401,6 +423,9 @@ impl SpanningOp {
 
     fn answer(&mut self, cx: &mut Context<'_>, reply: Reply) {
         let Some(origin) = self.origin.take() else { return };
+        if let Some(group) = self.subject.group.take() {
+            return group.finish(cx, origin, &reply);
+        }
         if let Reply::Fault(fault) = &reply
             && fault.outcome() == Outcome::Refused
             && !FaultReason::asks_for_rerun(fault)
@@ -412,12 +437,7 @@ impl SpanningOp {
 }
 
 /// The time of the leaders, and a time for scripts that is not before it.
-fn start_time(cx: &mut Context<'_>, command: &Command, unix_ms: u64) -> (u64, u64) {
-    let commands = if let Command::Transaction(transaction) = command {
-        transaction.statements.len()
-    } else {
-        0
-    };
+fn start_time(cx: &mut Context<'_>, commands: usize, unix_ms: u64) -> (u64, u64) {
     let now = Now { unix_ms: unix_ms.max(cx.now.unix_ms), ..cx.now };
     (unix_ms, cx.clocks.script_time_us(now, commands))
 }

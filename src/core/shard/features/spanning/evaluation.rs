@@ -6,7 +6,9 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::fetches::Fetches;
+use super::group::{self, Group};
 use super::scouting::{Reach, guess_keys};
+use super::subject::Subject;
 use crate::api::collection::paged::{Generation, Head, PageId, PageWrites, Paged};
 use crate::api::transaction::absent_at;
 use crate::api::{Capability, Command, Fault, FaultReason, Page, Reply, Transaction};
@@ -25,7 +27,7 @@ use crate::shard::protocol::steps::{Change, KeyUse, KeyValue, Part};
 /// The steps that a run is charged to the shard's turn for each key that it loads.
 const KEY_STEPS: u64 = 20;
 /// How often scripts that share a commit may miss keys. Each time, all of them run again.
-const SHARED_MISSES_MAX: usize = 8;
+pub(super) const SHARED_MISSES_MAX: usize = 8;
 
 /// What an attempt will do and reply if the keys that it has read are unchanged.
 #[derive(Debug)]
@@ -49,6 +51,7 @@ pub(super) struct Share {
 struct Run<'a, 'c> {
     cx: &'a mut Context<'c>,
     fetches: &'a Fetches,
+    group: Option<&'a mut Group>,
     page_bytes: usize,
     /// The pages that the run lacks.
     cold: BTreeSet<PageId>,
@@ -90,6 +93,12 @@ impl Plan {
         Ok(())
     }
 
+    /// Whether the plan depends on a key that the attempt has skipped.
+    pub(super) fn needs_skipped_key(&self) -> bool {
+        let mut uses = self.shares.values().flat_map(|share| share.uses.values());
+        uses.any(|used| used.version.as_ref().is_some_and(Vec::is_empty))
+    }
+
     /// Makes a key take part, whatever it holds.
     pub(super) fn lock(&mut self, fetches: &Fetches, key: &Key) -> &mut KeyUse {
         self.share(fetches, key).uses.entry(key.clone()).or_default()
@@ -114,10 +123,11 @@ impl Share {
 /// Runs a command at a time and with a random seed. Returns `None` if it needs further fetches.
 pub(super) fn evaluate(
     cx: &mut Context<'_>,
-    command: &Command,
+    subject: &mut Subject,
     fetches: &mut Fetches,
     ((unix_ms, time_us), seed): ((u64, u64), u64),
 ) -> Option<Plan> {
+    let (command, group) = (&subject.command, subject.group.as_mut());
     if let Command::GetMany { keys } = command {
         return Some(Plan::reading_all(fetches, read_many(fetches, keys)));
     }
@@ -139,6 +149,7 @@ pub(super) fn evaluate(
     let mut run = Run {
         cx,
         fetches,
+        group,
         page_bytes,
         cold: BTreeSet::new(),
         moved_bytes: 0,
@@ -214,15 +225,20 @@ impl Run<'_, '_> {
         let source = &mut |id| fetches.page(id, &mut self.cold);
         let view = self.cx.view;
         let buckets = |id| view.upgraded_layout(Capability::Consensus, "MOVE")?.destination(id);
-        let may_rerun =
-            matches!(command, Command::Transaction(transaction) if has_only_scripts(transaction));
+        let may_rerun = self.group.is_some()
+            || matches!(command, Command::Transaction(transaction) if has_only_scripts(transaction));
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)
             .with_budget(BulkBudget::new(self.cx.node_memory(), true))
             .with_reruns(may_rerun)
             .with_events(self.cx.partitions.stream.wants_key_events);
-        let result = run_command(&mut keyspace, command, fetches);
+        let result = match &mut self.group {
+            Some(members) => {
+                members.run(&mut keyspace, fetches).map(|()| Plan::new(group::committed()))
+            }
+            None => run_command(&mut keyspace, command, fetches),
+        };
         let steps = keyspace.steps() + KEY_STEPS * fetches.keys.len() as u64;
         self.cx.turn_budget.spend(self.cx.now.mono, steps);
         if matches!(result, Err(Stop::Missing(_))) {

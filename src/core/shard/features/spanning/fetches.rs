@@ -19,7 +19,7 @@ use crate::shard::protocol::steps::{Fetched, KeyValue, Version, Wanted};
 
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    partitions: u16,
+    pub(super) partitions: u16,
     pub(super) keys: BTreeMap<Key, FetchedKey>,
     /// The results of `Wanted::Reads`.
     pub(super) reads: BTreeMap<Key, Read>,
@@ -36,6 +36,7 @@ pub(super) struct Fetches {
 
 #[derive(Debug)]
 pub(super) struct FetchedKey {
+    /// Empty if the key was [skipped](Fetches::skip).
     pub(super) version: Version,
     pub(super) value: Option<KeyValue>,
 }
@@ -62,6 +63,18 @@ impl Fetches {
         let mut fetches = Self { partitions, ..Self::default() };
         keys.for_each(|key| fetches.want(key));
         fetches
+    }
+
+    /// Leaves out the partitions that have only `unread` keys, and returns them.
+    pub(super) fn skip(&mut self, unread: &BTreeSet<Key>) -> Vec<PartitionId> {
+        let mut skipped = Vec::new();
+        for (partition, need) in self.needs.extract_if(.., |_, need| need.keys.is_subset(unread)) {
+            for key in need.keys {
+                self.keys.insert(key, FetchedKey { version: Version::new(), value: None });
+            }
+            skipped.push(partition);
+        }
+        skipped
     }
 
     pub(super) fn partition(&self, key: &Key) -> PartitionId {

@@ -13,6 +13,7 @@
 //! | `driver` | the attempts of one transaction, and how it ends |
 //! | `commit` | the rounds after the evaluation |
 //! | `subject` | what all attempts share |
+//! | `group`, `member` | several transactions that run as one |
 //! | `rounds` | sends one step to each of some leaders, and decides how long that may take |
 //! | `fetches` | the keys and pages that an attempt has, and those that it still needs |
 //! | `evaluation` | runs the commands, and divides their effects among the partitions |
@@ -24,6 +25,8 @@ mod commit;
 mod driver;
 mod evaluation;
 mod fetches;
+mod group;
+mod member;
 mod rounds;
 mod scouting;
 mod subject;
@@ -31,3 +34,5 @@ mod subject;
 mod tests;
 
 pub(crate) use driver::SpanningOp;
+pub(super) use group::Group;
+pub(super) use member::Member;

@@ -1,8 +1,11 @@
 //! What stays the same over the attempts of a transaction: its command, its id and its home.
 
+use super::group::Group;
+use crate::api::size::Size;
 use crate::api::transaction::Transaction;
-use crate::api::{Attempt, Command, Request};
-use crate::hash::{Key, PartitionId};
+use crate::api::{Attempt, Capability, Command, Op, Request};
+use crate::hash::{BucketId, Key, PartitionId};
+use crate::limits::{GROUP_KEYS_MAX, RUN_BYTES_MAX};
 use crate::redis::transaction::{blindly_set_keys, first_named_key};
 use crate::shard::calls::Context;
 use crate::shard::consensus::request_name;
@@ -21,25 +24,35 @@ pub(super) struct Subject {
     /// What the transaction needs of its keys.
     pub(super) wanted: Wanted,
     pub(super) registration: Option<Registration>,
+    /// The keys that the transaction replaces without looking at them.
+    pub(super) overwritten: Vec<Key>,
+    /// The transactions that run in place of the command, which then only has their keys.
+    pub(super) group: Option<Group>,
 }
 
 impl Subject {
     /// The command has at least one key.
     pub(super) fn new(cx: &mut Context<'_>, request: &Request, command: Command) -> Self {
-        let named = if let Command::Transaction(transaction) = &command {
-            first_named_key(transaction)
-        } else {
-            None
-        };
-        let first = named.or_else(|| command.keys().next().cloned()).expect("it has a key");
+        let first = first_key(&command);
+        Self::at(cx, request, command, first)
+    }
+
+    /// The same with a chosen home.
+    pub(super) fn at(
+        cx: &mut Context<'_>,
+        request: &Request,
+        command: Command,
+        first: Key,
+    ) -> Self {
         let name = command.is_write().then(|| {
             let given = request.request_id.filter(|id| id.is_given());
             let is_retry = given.is_some() && request.attempt == Attempt::Again;
             let id = given.unwrap_or_else(|| cx.new_request_id());
             RequestName { token: first.token, ..request_name(id, &command, is_retry) }
         });
+        let overwritten = overwritten_keys(cx, &command);
         let needs_values = if let Command::Transaction(transaction) = &command {
-            blindly_set_keys(transaction).len() < transaction.keys.len()
+            overwritten.len() < transaction.keys.len()
         } else {
             // Whether a delete has an event depends on the old value.
             cx.partitions.stream.wants_key_events
@@ -52,7 +65,35 @@ impl Subject {
             Wanted::Nothing
         };
         let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-        Self { command, partitions, first, name, wanted, registration: None }
+        Self {
+            command,
+            partitions,
+            first,
+            name,
+            wanted,
+            registration: None,
+            overwritten,
+            group: None,
+        }
+    }
+
+    /// The keys that the first attempt need not read. A large transaction reserves all its keys,
+    /// because it has more to lose in a conflict.
+    pub(super) fn take_unread(&mut self, cx: &Context<'_>) -> Vec<Key> {
+        let (keys, size) = (std::mem::take(&mut self.overwritten), Size::of_command(&self.command));
+        let is_small = size.keys <= GROUP_KEYS_MAX && size.bytes <= RUN_BYTES_MAX;
+        if is_small && cx.view.supports(Capability::UnreadPrepares) { keys } else { Vec::new() }
+    }
+
+    /// The number of commands that a run has.
+    pub(super) fn commands(&self) -> usize {
+        let own = self.transaction().map_or(0, |transaction| transaction.statements.len());
+        self.group.as_ref().map_or(own, Group::commands)
+    }
+
+    /// Whether a result must be stored for retries, even if no key is written.
+    pub(super) fn stores_results(&self) -> bool {
+        self.has_given_id() || self.group.as_ref().is_some_and(Group::has_results)
     }
 
     pub(super) fn home(&self) -> PartitionId {
@@ -81,7 +122,10 @@ impl Subject {
             .iter()
             .filter_map(|key| all.binary_search_by(|(watched, _)| watched.cmp(key)).ok());
         let watched = indexes.map(|index| all[index].clone()).collect();
-        let step = Step { keys, watched, ..Step::new(id, action) };
+        let mut step = Step { keys, watched, ..Step::new(id, action) };
+        if let (Some(group), Some(key)) = (&self.group, step.keys.first()) {
+            group.complete(key.token.partition(self.partitions), &mut step);
+        }
         Step { request: self.name.filter(|_| step.is_write()), ..step }
     }
 
@@ -92,5 +136,38 @@ impl Subject {
         let tokens: Vec<_> =
             tokens.filter(|token| whole.tokens.binary_search(token).is_ok()).collect();
         (!tokens.is_empty()).then_some(Registration { tokens, ..*whole })
+    }
+}
+
+/// Takes the command or batch out of a request, whose options remain.
+pub(super) fn take_command(request: &mut Request) -> Command {
+    let op = std::mem::replace(&mut request.op, Op::Count { bucket: BucketId::default() });
+    if let Op::Batch { items, .. } = op {
+        return Command::SetMany { items };
+    }
+    let Op::Conditional(command) = op else { unreachable!("the caller matched it") };
+    *command
+}
+
+pub(super) fn first_key(command: &Command) -> Key {
+    let named = if let Command::Transaction(transaction) = command {
+        first_named_key(transaction)
+    } else {
+        None
+    };
+    named.or_else(|| command.keys().next().cloned()).expect("it has a key")
+}
+
+/// The keys that a command replaces without needing their values.
+pub(super) fn overwritten_keys(cx: &Context<'_>, command: &Command) -> Vec<Key> {
+    if let Command::Transaction(transaction) = command
+        && command.is_write()
+    {
+        let names = blindly_set_keys(transaction);
+        command.keys().filter(|key| names.binary_search(&key.bytes).is_ok()).cloned().collect()
+    } else if matches!(command, Command::SetMany { .. }) && !cx.partitions.stream.wants_key_events {
+        command.keys().cloned().collect()
+    } else {
+        Vec::new()
     }
 }

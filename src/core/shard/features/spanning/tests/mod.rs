@@ -1,5 +1,7 @@
 //! Transactions on five nodes. Where results are not obvious, one partition's leader supplies them.
 
+mod groups;
+
 use std::collections::BTreeMap;
 
 use crate::api::transaction::Statement;
@@ -49,6 +51,11 @@ fn without_multi(lines: &str) -> Request {
         transaction.is_block = false;
     }
     request
+}
+
+/// Gives a request an id, with which it joins no group below feature level 6.
+fn named(number: usize, request: Request) -> Request {
+    Request { request_id: Some(RequestId((number as u128 + 1) << 64)), ..request }
 }
 
 fn value(reply: &Reply) -> Value {
@@ -116,7 +123,7 @@ fn large_collections_and_undeclared_keys_give_the_results_of_one_partition() {
 
 #[test]
 fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_timeout() {
-    let mut world = cluster(16, 25_000);
+    let mut world = cluster(16, 25_000).at_level(5);
     let sums = "INCRBY a 0 | INCRBY b 0 | INCRBY c 0 | INCRBY d 0 | INCRBY e 0";
     run(&mut world, sums);
     let (names, mut expected, mut tickets) = (["a", "b", "c", "d", "e"], [0; 5], Vec::new());
@@ -124,7 +131,7 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
         let (from, to) = (client % 5, (client + 1 + client % 4) % 5);
         (expected[from], expected[to]) = (expected[from] - amount, expected[to] + amount);
         let lines = format!("DECRBY {} {amount} | INCRBY {} {amount}", names[from], names[to]);
-        tickets.push(world.ask(client / 10, 0, multi(&lines)));
+        tickets.push(world.ask(client / 10, 0, named(client, multi(&lines))));
     }
     let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS);
     world.open.values_mut().for_each(|open| open.due = due);
@@ -139,10 +146,11 @@ fn fifty_transfers_among_five_keys_finish_although_they_outlast_the_default_time
 
 #[test]
 fn transactions_and_scripts_in_a_slow_line_all_finish() {
-    let (mut world, lines) = (cluster(16, 100_000), "INCR a | INCR b");
+    let (mut world, lines) = (cluster(16, 100_000).at_level(5), "INCR a | INCR b");
     run(&mut world, lines);
     let kinds = [lines, "EVAL redis.call('incr','a')~redis.call('incr','b') 1 a"];
-    let tickets: Vec<_> = (0..80).map(|it| world.ask(it % 5, 0, multi(kinds[it % 2]))).collect();
+    let tickets: Vec<_> =
+        (0..80).map(|it| world.ask(it % 5, 0, named(it, multi(kinds[it % 2])))).collect();
     let due = world.now.mono.plus_ms(SPANNING_QUEUE_MS_MAX);
     world.open.values_mut().for_each(|open| open.due = due);
     pass(&mut world, SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
@@ -225,8 +233,8 @@ fn scripts_that_wait_for_one_key_share_a_commit_and_get_their_own_results() {
     assert_eq!(values, [number(1), number(2), numbers([3, 4]), error, number(5)]);
     assert_eq!(counts(&world, 0), SpanningCounts { commits: 2, conflicts: 0, aborts: 0 });
     // One runs at once, and the others need two groups.
-    at_once(&mut world, vec![without_multi(ADD_JOB); 200]);
-    assert_eq!((counts(&world, 0).commits, run(&mut world, "INCR a")), (5, numbers([206])));
+    at_once(&mut world, vec![without_multi(ADD_JOB); 300]);
+    assert_eq!((counts(&world, 0).commits, run(&mut world, "INCR a")), (5, numbers([306])));
 }
 
 #[test]
@@ -246,15 +254,6 @@ fn a_script_that_passes_a_limit_fails_without_the_others_of_its_group() {
     let failed: Vec<_> = replies.iter().map(|it| matches!(it, Reply::Fault(_))).collect();
     assert_eq!(failed, [false, false, true, false]);
     assert_eq!(run(&mut world, "INCR a | EXISTS b"), numbers([4, 0]));
-}
-
-#[test]
-fn a_script_with_a_request_id_joins_no_group_and_so_takes_effect_once() {
-    let (mut world, plain) = (cluster(16, 200), without_multi(ADD_JOB));
-    let named = Request { request_id: Some(RequestId(1 << 64)), ..plain.clone() };
-    let replies = at_once(&mut world, [plain.clone(), plain, named.clone()]);
-    assert_eq!(value(&world.call(1, named)), value(&replies[2]));
-    assert_eq!(run(&mut world, "INCR a"), numbers([4]));
 }
 
 #[test]

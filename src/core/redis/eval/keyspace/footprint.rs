@@ -1,0 +1,90 @@
+//! Runs several transactions on one keyspace, and tells what each of them has used.
+//!
+//! Nothing is undone. If one of them must be left out, the others run again on a new keyspace.
+
+use std::collections::BTreeMap;
+
+use super::{Change, KeyState, Keyspace, Listed};
+use crate::hash::Key;
+use crate::limits::{TRANSACTION_STEPS_MAX, TURN_STEPS};
+
+/// The keys that the current transaction has used, each with what the earlier ones did to it.
+#[derive(Debug, Default)]
+pub(super) struct Footprint(BTreeMap<Key, Earlier>);
+
+#[derive(Clone, Copy, Debug)]
+struct Earlier {
+    change: Change,
+    was_read: bool,
+    has_value: bool,
+}
+
+/// What one transaction has done to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+    /// It has removed a value that an earlier transaction wrote.
+    DeleteAfterWrite,
+    /// Without looking, it has replaced a stored value that an earlier transaction read.
+    OverwriteAfterRead,
+}
+
+impl Footprint {
+    #[cold]
+    pub(super) fn add(&mut self, key: &Key, state: &mut KeyState) {
+        if !self.0.contains_key(key) {
+            let KeyState { change, was_read, .. } = *state;
+            let has_value = state.stored.is_some();
+            self.0.insert(key.clone(), Earlier { change, was_read, has_value });
+            (state.change, state.was_read) = (Change::None, false);
+        }
+    }
+}
+
+impl Keyspace<'_> {
+    /// Runs one of several transactions, and returns the keys that it has used. Returns `None` if
+    /// the transaction needs more than a turn.
+    pub(crate) fn run_one(
+        &mut self,
+        value_bytes_max: u64,
+        work: &mut dyn FnMut(&mut Self),
+    ) -> Option<Vec<(Key, Access)>> {
+        self.environment.value_bytes_max = value_bytes_max;
+        self.footprint = Some(Box::default());
+        let is_quick = self.meter().within(TURN_STEPS, || work(self)).is_some();
+        // So little was left that a reconnaissance has skipped no steps.
+        const { assert!(2 * TURN_STEPS < TRANSACTION_STEPS_MAX) };
+        self.environment.time_us = self.time_us().saturating_add(1);
+        (self.statement, self.published_bytes) = (0, 0);
+        (self.scope, self.audience, self.listed) = (None, None, Listed::default());
+        let footprint = self.footprint.take().expect("it was set above");
+        let accesses = footprint.0.into_iter().map(|(key, earlier)| {
+            let state = self.keys.get_mut(&key).expect("a used key is loaded");
+            let access = earlier.access(state);
+            state.was_read = earlier.was_read || state.was_read && earlier.change != Change::Value;
+            state.change = state.change.max(earlier.change);
+            (key, access)
+        });
+        Some(accesses.collect()).filter(|_| is_quick)
+    }
+
+    /// Whether one of the transactions that have ended has written a key.
+    pub(crate) fn is_written(&self, key: &Key) -> bool {
+        self.keys.get(key).is_some_and(|state| state.change != Change::None)
+    }
+}
+
+impl Earlier {
+    fn access(self, now: &KeyState) -> Access {
+        if now.change == Change::None {
+            Access::Read
+        } else if self.change == Change::Value && self.has_value && now.stored.is_none() {
+            Access::DeleteAfterWrite
+        } else if self.was_read && !now.was_read {
+            Access::OverwriteAfterRead
+        } else {
+            Access::Write
+        }
+    }
+}
