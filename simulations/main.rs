@@ -94,6 +94,7 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
             "a counter had forgotten its total at a delete",
         ],
     );
+    assert_reaches("an_upload_expires", &["a part found its upload expired or incomplete"]);
     assert_reaches(
         "tiny_leases_and_tables",
         &[
@@ -106,7 +107,6 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
             "a permit was dropped at the limit",
             "a leader forgot a delete that WATCH may need",
             "an unused snapshot was closed",
-            "a part found its upload expired or incomplete",
             "a journal of the change feed had no reader left",
         ],
     );
