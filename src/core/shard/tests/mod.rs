@@ -10,6 +10,7 @@ mod disk_queue;
 mod feed;
 pub(super) mod harness;
 mod hints;
+mod large;
 mod left_behind;
 mod levels;
 mod lost_disks;

@@ -1,0 +1,137 @@
+//! Requests that read much: large collections, and the keys that a script lists.
+
+use super::harness::world::{Faults, World};
+use crate::api::access::scope::AccessScope;
+use crate::api::transaction::{Statement, Transaction};
+use crate::api::{Command, Op, Reply, Request};
+use crate::hash::{BucketId, Key};
+use crate::redis::transaction::Builder;
+use crate::redis::{Arguments, Evaluated, Value, commands};
+use crate::shard::protocol::Message;
+use crate::shard::protocol::consensus::{Body, Done};
+use crate::shard::replica::MemoryBudget;
+
+const MIB: usize = 1024 * 1024;
+
+fn cluster() -> World {
+    World::new(1, 3, 1, 3, 16, Faults { delay_us: 200, sync_us: 200, ..Faults::default() })
+}
+
+fn limit_memory(world: &mut World, bytes: usize) {
+    world.nodes.iter_mut().for_each(|node| node.units[0].shard.fit_memory(MemoryBudget(bytes)));
+}
+
+fn transaction(words: &[&str]) -> Transaction {
+    let (mut builder, statement) =
+        (Builder::new(BucketId::default()), Statement::new(words.iter()));
+    let arguments = Arguments::of(&statement, BucketId::default());
+    builder.push(commands::find(arguments.at(0)).unwrap(), arguments).unwrap();
+    builder.into_single(MIB)
+}
+
+fn request(transaction: Transaction) -> Request {
+    Request::new(Op::Conditional(Box::new(Command::Transaction(transaction))))
+}
+
+fn value(reply: &Reply) -> Value {
+    Evaluated::in_reply(reply).unwrap_or_else(|| panic!("{reply:?}")).value.clone()
+}
+
+fn run(world: &mut World, words: &[&str]) -> Value {
+    value(&world.call(0, request(transaction(words))))
+}
+
+fn assert_refused(world: &mut World, words: &[&str], reason: &str) {
+    let Reply::Fault(fault) = world.call(0, request(transaction(words))) else {
+        panic!("{words:?} was answered")
+    };
+    assert!(fault.to_string().contains(reason), "{fault}");
+}
+
+/// A cluster with a `list` of so many elements of one MiB.
+fn with_list(length: usize) -> World {
+    let (mut world, element) = (cluster(), "x".repeat(MIB));
+    for count in 1..=length {
+        assert_eq!(run(&mut world, &["RPUSH", "list", &element]), Value::count(count));
+    }
+    world
+}
+
+#[test]
+fn a_large_read_is_sent_once_although_its_leader_is_slow_to_answer() {
+    let mut world = with_list(6);
+    let coordinator = world.place(&Key::plain("list")).1[2];
+    world.withheld = Some(Vec::new());
+    let ticket = world.ask(coordinator, 0, request(transaction(&["LRANGE", "list", "0", "-1"])));
+    let (mut attempts, mut replies) = (0, Vec::new());
+    for _ in 0..900 {
+        for (from, to, message) in world.withheld.take().unwrap() {
+            if let Message::Consensus(envelope) = &message {
+                if let Body::Submit { job, .. } = &envelope.body {
+                    attempts += usize::from(job.task.command().is_some());
+                } else if let Body::Done { result: Done::Reply(_), .. } = &envelope.body {
+                    replies.push((from, to, message));
+                    continue;
+                }
+            }
+            world.transmit(from, world.nodes[to].id, message);
+        }
+        world.withheld = Some(Vec::new());
+        world.run_until(world.now.mono.plus_ms(1));
+    }
+    assert_eq!(attempts, 1);
+    world.withheld = None;
+    for (from, to, message) in replies {
+        world.transmit(from, world.nodes[to].id, message);
+    }
+    world.run_until(world.now.mono.plus_ms(10));
+    assert!(matches!(value(&world.replies[&ticket]), Value::Array(all) if all.len() == 6));
+}
+
+#[test]
+fn a_read_or_copy_beyond_the_memory_is_refused_at_once_and_locks_nothing() {
+    let mut world = with_list(17);
+    limit_memory(&mut world, 48 * MIB);
+    let began = world.now.mono;
+    for line in ["LRANGE list 0 -1", "RENAME list a", "COPY list a", "SORT list ALPHA STORE a"] {
+        assert_refused(&mut world, &line.split(' ').collect::<Vec<_>>(), "bytes of memory");
+    }
+    assert_eq!(run(&mut world, &["RPUSH", "list", "x"]), Value::count(18));
+    assert_eq!(run(&mut world, &["RPUSH", "a", "x"]), Value::count(1));
+    assert!(world.now.mono.ms_since(began) < 500);
+}
+
+#[test]
+fn only_the_keys_that_a_script_asks_for_count_towards_its_listing() {
+    let mut world = cluster();
+    run(&mut world, &["EVAL", "for i = 1, 500 do redis.call('set', 'k' .. i, i) end", "0"]);
+    limit_memory(&mut world, 90_000);
+    let all = "redis.call('set', 'new', 1) return redis.call('keys', '*')";
+    assert_refused(&mut world, &["EVAL", all, "0"], "too many keys match");
+    for (script, count) in [
+        ("return #redis.call('keys', 'k7?')", 10),
+        ("return #redis.call('scan', 0, 'count', 7)[2]", 7),
+        ("return redis.call('exists', redis.call('randomkey'))", 1),
+        ("return redis.call('dbsize')", 500),
+    ] {
+        assert_eq!(run(&mut world, &["EVAL", script, "0"]), Value::count(count), "{script}");
+    }
+}
+
+#[test]
+fn a_script_lists_only_the_keys_in_its_scope() {
+    let mut world = cluster();
+    run(&mut world, &["EVAL", "redis.call('mset', 'a1', 1, 'b1', 1, 'c1', 1)", "0"]);
+    let script = "local r = redis.call return table.concat(r('keys', '*')) .. \
+                  table.concat(r('scan', 0)[2]) .. r('randomkey') .. r('dbsize')";
+    let scope = AccessScope::parse(&["prefix=b", "prefix=d"]).unwrap().map(Box::new);
+    let script = Transaction { scope, ..transaction(&["EVAL", script, "0"]) };
+    assert_eq!(value(&world.call(0, request(script))), Value::Bulk("b1b1b11".into()));
+}
+
+#[test]
+fn a_script_that_names_another_pattern_in_each_run_ends() {
+    let script = ["EVAL", "return #redis.call('keys', redis.call('time')[2] .. '*')", "0"];
+    assert_eq!(run(&mut cluster(), &script), Value::count(0));
+    assert_refused(&mut cluster().at_level(4), &script, "listing keys is not supported");
+}
