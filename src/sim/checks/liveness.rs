@@ -13,7 +13,7 @@ use super::both_sides;
 use crate::clients::{CLIENT_TIMEOUT_US, Client};
 use crate::machines::Hosts;
 use crate::oracle::GroundTruth;
-use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe};
+use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe, watch_read};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{Answered, Operation, Place, Request};
 use crate::world::{POLL_US, World};
@@ -67,12 +67,16 @@ pub(super) fn require_replies(
     // Stop retrying early enough for the last reply to arrive before the deadline.
     world.truth.retries.until_us = end_us - CLIENT_TIMEOUT_US;
     let checkers = world.clients.checkers();
+    let mut reads = BTreeMap::new();
     while world.env.now_us < end_us {
         questions.append(&mut world.truth.retries.requests);
         for client in checkers.clone() {
             if world.clients.json[client].is_idle()
                 && let Some(request) = questions.pop()
             {
+                if let Request::Get { key, .. } = &request {
+                    reads.insert(client, key.clone());
+                }
                 let via = Some(core[world.env.rng.checker.random_range(0..core.len())]);
                 let (level, expect) = (consistency.level(), Some(Answered::Ok));
                 let operation = Operation { client, via, request, level, expect };
@@ -80,6 +84,9 @@ pub(super) fn require_replies(
                     clients.json[client].begin_at(io, operation, consistency, invariant);
                 });
             }
+        }
+        for key in reads.values() {
+            watch_read(&mut world.truth, &world.hosts, key, world.env.now_us);
         }
         if questions.is_empty()
             && world.truth.retries.requests.is_empty()

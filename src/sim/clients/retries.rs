@@ -21,7 +21,7 @@ use super::{Answer, Kind, Prepared, quoted};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Env, Hosts};
 use crate::oracle::late_replies::{
-    IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, awaits_catch_up, probe,
+    IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, probe, watch_read,
 };
 use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
 use crate::scenario::Request;
@@ -263,7 +263,9 @@ pub(crate) fn retry_if_delayed(
     }
     let cause = Cause::new("a catch-up after healing", env.now_us..=truth.retries.until_us);
     let mut waits = |key: &Key| {
-        env.books.excuse(CATCH_UP, key, awaits_catch_up(truth, hosts, key).then_some(cause))
+        watch_read(truth, hosts, key, env.now_us);
+        let was_held = truth.retries.was_just_held(key, env.now_us);
+        env.books.excuse(CATCH_UP, key, was_held.then_some(cause))
     };
     if !is_slow && !matches!(kind, Kind::Read { key, .. } if waits(key)) {
         return false;

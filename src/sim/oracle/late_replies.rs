@@ -1,5 +1,7 @@
 //! The invariants that a late reply violates, and when a checker client may ask again instead.
 
+use std::collections::BTreeMap;
+
 use peerage_core::hash::Key;
 
 use super::GroundTruth;
@@ -15,15 +17,26 @@ pub(crate) const SITE_IS_LIVE: &str = "V3 a healthy site serves local requests";
 
 pub(crate) const IS_AVAILABLE: &str = "V6 one healthy replica serves available requests";
 
+/// The time that a log may take to decide an open vote after a catch-up: a repeated offer, and
+/// three round trips between sites.
+const DECISION_US: u64 = 1_500_000;
+
 /// Checker requests to retry after a timeout or a retryable error. If every disk operation takes
 /// 100 ms, an occasional timeout is acceptable, but the core must answer eventually.
 #[derive(Debug, Default)]
 pub(crate) struct CheckerRetries {
     pub(crate) until_us: u64,
     pub(crate) requests: Vec<Request>,
+    /// When the read of each key was last seen to wait for a catch-up.
+    held_us: BTreeMap<Key, u64>,
 }
 
 impl CheckerRetries {
+    /// Whether a catch-up has held a read so recently that its log may not have decided yet.
+    pub(crate) fn was_just_held(&self, key: &Key, now_us: u64) -> bool {
+        self.held_us.get(key).is_some_and(|&at_us| now_us <= at_us + DECISION_US)
+    }
+
     /// Whether a checker client asks again after a log did not answer in time. An election or a
     /// catch-up may be under way, but it must end before the deadline.
     pub(crate) fn takes(
@@ -45,12 +58,33 @@ pub(crate) fn probe(truth: &GroundTruth, key: Key) -> Request {
     Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
 }
 
+/// Notes whether a read that is under way waits for a catch-up now.
+pub(crate) fn watch_read(truth: &mut GroundTruth, hosts: &Hosts, key: &Key, now_us: u64) {
+    if awaits_catch_up(truth, hosts, key) {
+        truth.retries.held_us.insert(key.clone(), now_us);
+    }
+}
+
 /// Whether a replica has an open vote on a key, while a running one is behind it. The write may
 /// have been acknowledged, and the log cannot decide it before enough replicas have caught up.
-pub(crate) fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
+fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     let partition = truth.partition(key);
     let processes = || hosts.iter().filter_map(|host| host.process.as_ref());
     let clocks = || processes().filter_map(|it| Some((it, it.ready_replica(partition)?.1)));
     let mut voters = clocks().filter(|(it, _)| it.is_in_doubt(partition, key.token));
     voters.any(|(_, ahead)| clocks().any(|(_, behind)| behind.lacks(ahead) > 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_catch_up_explains_a_late_read_of_its_key_until_the_log_can_have_decided() {
+        let held_us = [(Key::plain("held"), 1_000_000)].into();
+        let retries = CheckerRetries { held_us, ..CheckerRetries::default() };
+        let explains = |key, at_us| retries.was_just_held(&Key::plain(key), at_us);
+        assert!(explains("held", 1_700_000));
+        assert!(!explains("held", 3_000_000) && !explains("other", 1_700_000));
+    }
 }

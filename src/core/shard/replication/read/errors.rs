@@ -13,10 +13,12 @@ impl ReadOp {
         let (answered, needed) = (self.count(is_usable_or_repaired), self.quorum(cx.view).size());
         let (waiting, damaged) = (self.replicas.waiting().count(), self.count(is_unknown));
         let overloaded = self.count(|state| matches!(state, State::Refused(Nack::Overloaded)));
-        // Report the cause without which the read would have succeeded.
+        // Report the cause without which the read would have succeeded. If enough replicas could
+        // still answer, the read has timed out, and they count as silent.
+        let expected = if answered + waiting < needed { waiting } else { 0 };
         let fault = if self.behind_ms > 0 {
             self.stale(cx.view)
-        } else if damaged > 0 && answered + waiting + damaged >= needed {
+        } else if damaged > 0 && answered + expected + damaged >= needed {
             sometimes!("a read failed because a record is corrupt");
             Fault::Damaged { damaged: byte(damaged) }
         } else if overloaded > 0 && answered + waiting + overloaded >= needed {
