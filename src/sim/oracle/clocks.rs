@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 
+use super::order::Span;
 use crate::machines::Hosts;
 use crate::machines::clock::WallClock;
 use crate::scenario::Place;
@@ -16,6 +17,9 @@ pub(crate) const INVERTED_TIMESTAMPS: Reason =
 /// After a fast clock is set back, a node's timestamps stay ahead until the time has caught up. If
 /// that would take longer than this, the node resets them.
 const AHEAD_US_MAX: u64 = 60_000_000;
+
+/// Clocks count whole milliseconds.
+const STEP_US: u64 = 2_000;
 
 /// Each state that a clock has had, with the fault that began it.
 #[derive(Debug, Default)]
@@ -49,10 +53,55 @@ impl Clocks {
         self.worst(period_us).map_or(0, |(_, error_us)| error_us)
     }
 
+    /// From when some node may take a value for expired, and until when some node may show it, if
+    /// a call gave it this TTL. A wrong clock counts only if it may have dated the call, or has
+    /// shown a time on the other side of the expiry.
+    pub(crate) fn expiry(&self, (began_us, ended_us): Span, ttl_us: u64) -> Span {
+        let error_us = self.error_us(began_us..=ended_us).saturating_add(STEP_US);
+        let first_us = (began_us + ttl_us).saturating_sub(error_us);
+        let last_us = ended_us.saturating_add(ttl_us).saturating_add(error_us);
+        let early = self.reached_early(began_us.min(first_us), first_us);
+        (early.map_or(first_us, |cause| cause.from_us), self.passed_by_all_us(last_us))
+    }
+
+    /// The first fault that lasted beyond `since_us`, and may have made a clock show `due_us` too
+    /// early. As a cause, it begins when the clock did so.
+    pub(crate) fn reached_early(&self, since_us: u64, due_us: u64) -> Option<Cause> {
+        let causes = self.errors(since_us..=due_us).map(|(cause, error_us)| Cause {
+            from_us: cause.from_us.max(due_us.saturating_sub(error_us)),
+            ..cause
+        });
+        causes.filter(|cause| cause.from_us <= cause.until_us).min_by_key(|cause| cause.from_us)
+    }
+
+    /// The last moment at which a clock may show a time up to `due_us`.
+    pub(crate) fn passed_by_all_us(&self, due_us: u64) -> u64 {
+        let ends_us = self.errors(due_us..=u64::MAX).filter_map(|(cause, error_us)| {
+            let end_us = due_us.saturating_add(error_us).min(cause.until_us);
+            (cause.from_us <= end_us).then_some(end_us)
+        });
+        ends_us.fold(due_us, u64::max)
+    }
+
+    /// Clocks of which one is off by so much during a period.
+    #[cfg(test)]
+    pub(crate) fn skewed(skew_ms: i64, (from_us, until_us): Span) -> Self {
+        let (mut clocks, mut wrong) = (Self::default(), WallClock::default());
+        wrong.skew_ms = skew_ms;
+        clocks.set("clock", 0, wrong, from_us);
+        clocks.set("heal", 0, WallClock::default(), until_us);
+        clocks
+    }
+
     fn worst(&self, period_us: RangeInclusive<u64>) -> Option<(Cause, u64)> {
+        self.errors(period_us).max_by_key(|&(_, error_us)| error_us)
+    }
+
+    /// The faults that count in a period, each with its largest error there.
+    fn errors(&self, period_us: RangeInclusive<u64>) -> impl Iterator<Item = (Cause, u64)> {
         let (from_us, to_us) = period_us.into_inner();
-        let begun = self.0.iter().filter(|(cause, _)| cause.from_us <= to_us);
-        let errors = begun.map(|&(cause, clock)| {
+        let begun = self.0.iter().filter(move |(cause, _)| cause.from_us <= to_us);
+        let errors = begun.map(move |&(cause, clock)| {
             let until_us = cause.until_us.min(to_us);
             let error_us = if from_us <= until_us {
                 clock.largest_error_us(from_us.max(cause.from_us), until_us)
@@ -62,7 +111,7 @@ impl Clocks {
             };
             (cause.until(until_us), error_us)
         });
-        errors.filter(|&(_, error_us)| error_us > 0).max_by_key(|&(_, error_us)| error_us)
+        errors.filter(|&(_, error_us)| error_us > 0)
     }
 }
 
@@ -71,6 +120,22 @@ mod tests {
     use super::*;
 
     const SECOND_US: u64 = 1_000_000;
+
+    #[test]
+    fn a_clock_moves_an_expiry_only_if_it_dates_the_write_or_crosses_the_expiry() {
+        let expiry_s = |skew_ms, from_s: u64, until_s: u64| {
+            let clocks = Clocks::skewed(skew_ms, (from_s * SECOND_US, until_s * SECOND_US));
+            let (first_us, last_us) =
+                clocks.expiry((10 * SECOND_US, 10 * SECOND_US), 20 * SECOND_US);
+            (first_us.div_ceil(SECOND_US), last_us / SECOND_US)
+        };
+        for (skew_ms, from_s, until_s) in [(-60_000, 0, 9), (5_000, 12, 20), (-5_000, 40, 50)] {
+            assert_eq!(expiry_s(skew_ms, from_s, until_s), (30, 30));
+        }
+        assert_eq!(expiry_s(-5_000, 9, 11), (25, 35));
+        assert_eq!(expiry_s(60_000, 15, 16), (15, 30));
+        assert_eq!(expiry_s(-60_000, 40, 50), (30, 50));
+    }
 
     #[test]
     fn a_clock_fault_counts_only_while_it_lasts() {

@@ -106,7 +106,8 @@ pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> V
             return Some((key.clone(), strict.timing().search(&strict).err()?));
         };
         strict.timing().search_up_to(&strict, STRICT_STATES_PER_CALL * calls.len()).err()?;
-        let lenient = Search::new(&calls, Some(clocks));
+        let skewed: Vec<Call> = calls.iter().map(|call| call.by_wrong_clocks(clocks)).collect();
+        let lenient = Search::new(&skewed.iter().collect::<Vec<_>>(), Some(clocks));
         let text = lenient.timing().search(&lenient).err();
         history.excuse(MISJUDGED_EXPIRY, key, text.is_none().then_some(cause));
         Some((key.clone(), text?))
@@ -114,7 +115,30 @@ pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> V
     groups.into_iter().filter_map(failure).collect()
 }
 
+impl Call {
+    /// The same call, whose values expire as early as these clocks may have made them.
+    fn by_wrong_clocks(&self, clocks: &Clocks) -> Self {
+        let mut call = self.clone();
+        let span = (self.began_us, self.ended.as_ref().map_or(u64::MAX, |ended| ended.0));
+        for (_, action) in &mut call.steps {
+            if let Action::Write { expiry: Some(at_us), .. }
+            | Action::Expire { expiry: Some(at_us), .. } = action
+            {
+                *at_us = clocks.expiry(span, at_us.saturating_sub(span.0)).0.min(*at_us);
+            }
+        }
+        call
+    }
+}
+
 impl<'a> Search<'a> {
+    /// Whether a value that is due at one time, and was found expired by another, may show again.
+    fn may_revive(&self, due_us: u64, found_us: u64) -> bool {
+        self.clocks.is_some_and(|clocks| {
+            clocks.error_us(due_us..=found_us) > 0 || clocks.passed_by_all_us(found_us) > found_us
+        })
+    }
+
     fn new(calls: &[&'a Call], clocks: Option<&'a Clocks>) -> Self {
         let (mut completed, mut open): (Vec<&Call>, Vec<&Call>) =
             calls.iter().partition(|call| call.ended.is_some());
@@ -153,15 +177,13 @@ impl<'a> Search<'a> {
         let mut outcomes = vec![cells.clone()];
         for (index, (key, action)) in steps.iter().enumerate() {
             let cell = cells.get(key).cloned().flatten();
-            let error_us = || self.clocks.map_or(0, |clocks| clocks.error_us(0..=ended_us));
-            let is_due =
-                |at_us: u64| at_us.saturating_sub(ended_us) <= error_us().saturating_mul(2);
-            let may_expire = cell.as_ref().is_some_and(|(_, expiry)| expiry.is_some_and(is_due));
+            let due_us = cell.as_ref().and_then(|cell| cell.1).filter(|&at_us| at_us <= ended_us);
+            let may_revive = due_us.is_some_and(|due_us| self.may_revive(due_us, ended_us));
             let mut afterwards = BTreeSet::new();
-            for seen in [cell.clone()].into_iter().chain(may_expire.then_some(None)) {
+            for seen in [cell.clone()].into_iter().chain(due_us.map(|_| None)) {
                 let (written, observed) = apply(&seen, action);
                 // A node hides an expired value from a reader by its own clock, after the read.
-                let is_permanent = self.clocks.is_none() && *action != Action::Read;
+                let is_permanent = !may_revive && *action != Action::Read;
                 let unchanged = if is_permanent { seen } else { cell.clone() };
                 if results.is_none_or(|results| results[index].fits(&observed)) {
                     afterwards.insert(written.unwrap_or(unchanged));

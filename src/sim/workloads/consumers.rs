@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
+use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimEvent, SimRng};
 use crate::oracle::clocks::MISJUDGED_EXPIRY;
 use crate::scenario::Place;
@@ -215,24 +216,22 @@ fn compare(world: &mut World, index: usize, end_us: u64) -> Result<(), String> {
             return Err(format!("it does not catch up: {reply}"));
         }
     }
+    let now_us = world.env.now_us;
     let stored = scan(world, index)?;
     let copy = &world.clients.family::<Consumers>().each[index].copy;
-    // A clock that was ahead has reported values as expired that are now visible again.
-    let highest_ms = world.truth.history.highest_unix_ms;
-    let had_expired = |state: &Value| {
+    // A clock that was ahead has reported a value as expired that is visible again, or purged it.
+    let (clocks, highest_ms) = (&world.truth.clocks, world.truth.history.highest_unix_ms);
+    let expired_early = |state: &Value| {
         let siblings = state["siblings"].as_array().into_iter().flatten();
-        siblings
-            .chain([state])
-            .any(|it| it["expires_ms"].as_u64().is_some_and(|ms| ms <= highest_ms))
+        siblings.chain([state]).find_map(|value| {
+            let expiry_ms = value["expires_ms"].as_u64().filter(|&ms| ms <= highest_ms)?;
+            let due_us = expiry_ms.saturating_sub(UNIX_MS_START).saturating_mul(1_000);
+            clocks.reached_early(0, due_us).filter(|_| now_us <= due_us)
+        })
     };
-    // A replica whose clock is behind still serves a value that has expired for the others.
-    let clocks = world.hosts.iter().map(|host| host.clock.unix_ms(world.env.now_us));
-    let slowest_ms = clocks.min();
-    let is_still_served = |state: &Value| state["expires_ms"].as_u64() > slowest_ms;
     for key in stored.keys().chain(copy.keys()) {
         let (held, stored) = (copy.get(key).map(|(_, state)| state), stored.get(key));
-        let is_allowed = stored.map_or_else(|| held.is_some_and(is_still_served), had_expired);
-        let cause = world.truth.clocks.wrong_during(0..=world.env.now_us).filter(|_| is_allowed);
+        let cause = stored.or(held).and_then(expired_early);
         if held != stored
             && !world.env.books.excuse(MISJUDGED_EXPIRY, &Key::plain(key.clone()), cause)
         {

@@ -15,10 +15,8 @@ use peerage_core::wire::encode_resp2;
 use super::replies::describe;
 use crate::clients::resp::{Words, replies};
 use crate::machines::clock::UNIX_MS_START;
+use crate::oracle::clocks::Clocks;
 use crate::oracle::order::{Span, Specification, Timing};
-
-/// Clocks count whole milliseconds.
-const CLOCK_STEP_US: u64 = 2_000;
 
 /// Commands that take effect at one instant, if at all.
 #[derive(Clone, Debug, Default)]
@@ -36,21 +34,19 @@ pub(super) struct Call {
     pub(super) label: String,
 }
 
-struct Search {
+struct Search<'a> {
     /// Both are in the order of their beginning.
     completed: Vec<Call>,
     unknown: Vec<Call>,
-    /// The most by which two clocks differ.
-    skew_us: u64,
+    clocks: &'a Clocks,
     evicts: bool,
 }
 
 /// Describes the calls that no serial run explains, if there are any.
-pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64, evicts: bool) -> Result<(), String> {
+pub(super) fn check(mut calls: Vec<Call>, clocks: &Clocks, evicts: bool) -> Result<(), String> {
     calls.order_by_key(|call| call.began_us);
     let (completed, unknown) = calls.into_iter().partition(|call| call.ended_us < u64::MAX);
-    let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
-    let search = Search { completed, unknown, skew_us, evicts };
+    let search = Search { completed, unknown, clocks, evicts };
     let span = |call: &Call| {
         let shown = search.calls().filter(|write| call.may_show_early(write));
         (call.began_us, shown.map(|write| write.ended_us).fold(call.ended_us, u64::max))
@@ -117,7 +113,7 @@ impl Call {
     }
 }
 
-impl Specification for Search {
+impl Specification for Search<'_> {
     type Store = SerialStore;
 
     fn after_completed(&self, store: &SerialStore, index: usize) -> Vec<SerialStore> {
@@ -140,7 +136,7 @@ impl Specification for Search {
     }
 }
 
-impl Search {
+impl Search<'_> {
     fn calls(&self) -> impl Iterator<Item = &Call> {
         self.completed.iter().chain(&self.unknown)
     }
@@ -178,8 +174,7 @@ impl Search {
         let ttl_ms = expiry_ms.checked_sub(UNIX_MS_START).filter(|ms| ms / 1_000 < LONG_TTL_S)?;
         let (word, ttl_us) = (ttl_ms.to_string(), ttl_ms * 1_000);
         let call = self.calls().find(|call| call.has_ttl(&word))?;
-        let first_us = (call.began_us + ttl_us).saturating_sub(self.skew_us);
-        Some((first_us, call.ended_us.saturating_add(ttl_us).saturating_add(self.skew_us)))
+        Some(self.clocks.expiry((call.began_us, call.ended_us), ttl_us))
     }
 }
 
@@ -197,7 +192,7 @@ mod tests {
             ended_us: step * 100_000 + 1,
             ..Call::default()
         };
-        check((0..).zip(history).map(call).collect(), 0, evicts).is_ok()
+        check((0..).zip(history).map(call).collect(), &Clocks::default(), evicts).is_ok()
     }
 
     #[test]

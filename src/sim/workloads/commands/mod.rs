@@ -29,7 +29,7 @@ use crate::clients::pace;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
+use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
 use crate::world::World;
 use checker::Call;
 use operation::{Form, Home, Operation, Round};
@@ -245,13 +245,13 @@ pub(crate) fn check_final_state(world: &mut World) {
 fn judge(world: &mut World, round: Round, calls: Vec<Call>) {
     world.env.books.check("CT1");
     let evicts = round.home == Home::Mixed && world.env.options.log.extras.cachers > 0;
-    if checker::check(calls.clone(), 0, evicts).is_ok() {
+    if checker::check(calls.clone(), &Clocks::default(), evicts).is_ok() {
         return;
     }
     let from_us = calls.iter().map(|call| call.began_us).min().unwrap_or(0);
     let (key, period_us) = (Key::plain(round.key(1)), from_us..=world.env.now_us);
     let clocks = &world.truth.clocks;
-    if let Err(text) = checker::check(calls, clocks.error_us(period_us.clone()), evicts) {
+    if let Err(text) = checker::check(calls, clocks, evicts) {
         let text = format!("in {round:?}, {}", text.replace(&round.prefix(), "k"));
         world.truth.history.violate(SERIAL, &key, text);
     } else {

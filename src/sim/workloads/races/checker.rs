@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 use peerage_core::ordering::OrderBy;
 
 use super::model::{Cell, Command, Expiry, Value};
+use crate::oracle::clocks::Clocks;
 use crate::oracle::order::{Specification, Timing};
 
 /// Calls that a violation shows before the one that has no place.
 const SHOWN: usize = 10;
-/// Clocks count whole milliseconds.
-const CLOCK_STEP_US: u64 = 2_000;
 
 /// Commands that take effect on one key at one instant, if at all.
 #[derive(Clone, Debug)]
@@ -53,14 +52,13 @@ struct State {
     watched: BTreeMap<u64, Cell>,
 }
 
-struct Search {
+struct Search<'a> {
     /// In the order of their beginning.
     calls: Vec<Call>,
     /// The indexes of the calls with a result, and of those without.
     completed: Vec<usize>,
     unknown: Vec<usize>,
-    /// The most by which two clocks differ.
-    skew_us: u64,
+    clocks: &'a Clocks,
     losers: Vec<Loser>,
 }
 
@@ -72,8 +70,8 @@ pub(super) struct Loser {
 }
 
 /// Describes the calls that no order explains, if there are any.
-pub(super) fn check(calls: Vec<Call>, clock_error_us: u64) -> Result<(), String> {
-    check_with_losers(calls, Vec::new(), clock_error_us)
+pub(super) fn check(calls: Vec<Call>, clocks: &Clocks) -> Result<(), String> {
+    check_with_losers(calls, Vec::new(), clocks)
 }
 
 /// The same, but a node that takes a winner for expired may show its loser, while other nodes still
@@ -81,7 +79,7 @@ pub(super) fn check(calls: Vec<Call>, clock_error_us: u64) -> Result<(), String>
 pub(super) fn check_with_losers(
     mut calls: Vec<Call>,
     losers: Vec<Loser>,
-    clock_error_us: u64,
+    clocks: &Clocks,
 ) -> Result<(), String> {
     calls.order_by_key(|call| call.began_us);
     let latest = |call: &Call| {
@@ -96,8 +94,7 @@ pub(super) fn check_with_losers(
         completed: completed.iter().map(span).collect(),
         unknown: unknown.iter().map(|it| vec![span(it)]).collect(),
     };
-    let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
-    timing.search(&Search { calls, completed, unknown, skew_us, losers })
+    timing.search(&Search { calls, completed, unknown, clocks, losers })
 }
 
 impl Call {
@@ -110,7 +107,7 @@ impl Call {
     }
 }
 
-impl Specification for Search {
+impl Specification for Search<'_> {
     type Store = State;
 
     fn after_completed(&self, state: &State, index: usize) -> Vec<State> {
@@ -150,11 +147,10 @@ impl Specification for Search {
     }
 }
 
-impl Search {
+impl Search<'_> {
     /// When a TTL that this call sets runs out.
     fn expiry(&self, call: &Call, ms: u64) -> Expiry {
-        let first_us = (call.began_us + ms * 1_000).saturating_sub(self.skew_us);
-        (first_us, call.ended_us.saturating_add(ms * 1_000).saturating_add(self.skew_us))
+        self.clocks.expiry((call.began_us, call.ended_us), ms * 1_000)
     }
 
     /// What a node may find in place of this value once it has expired.
@@ -228,7 +224,7 @@ mod tests {
     }
 
     fn holds(calls: &[Call]) -> bool {
-        check(calls.to_vec(), 0).is_ok()
+        check(calls.to_vec(), &Clocks::default()).is_ok()
     }
 
     #[test]
@@ -281,7 +277,7 @@ mod tests {
             |at_s, value| vec![call(0, 1, Set(7, Some(5_000)), "OK"), call(at_s, at_s, Get, value)];
         assert!(holds(&read(4, "7")) && holds(&read(7, "nil")));
         for wrong in [read(4, "nil"), read(7, "7")] {
-            assert!(!holds(&wrong) && check(wrong, 1_000_000).is_ok());
+            assert!(!holds(&wrong) && check(wrong, &Clocks::skewed(1_000, (0, 9_000_000))).is_ok());
         }
     }
 
@@ -292,15 +288,13 @@ mod tests {
             let winner = call(0, 1, Set(7, Some(5_000)), "OK");
             vec![loser.clone(), winner, call(4, 4, Get, shown), call(5, 5, Increment, "8")]
         };
-        let holds = |shown, clock_error_us| {
+        let holds = |shown, skew_ms| {
             let losers = vec![Loser { call: loser.clone(), winner: 7 }];
-            check_with_losers(history(shown), losers, clock_error_us).is_ok()
+            check_with_losers(history(shown), losers, &Clocks::skewed(skew_ms, (0, 9_000_000)))
+                .is_ok()
         };
-        assert!(check(history("6"), 1_000_000).is_err());
-        assert_eq!(
-            [holds("6", 1_000_000), holds("6", 0), holds("5", 1_000_000)],
-            [true, false, false]
-        );
+        assert!(check(history("6"), &Clocks::skewed(1_000, (0, 9_000_000))).is_err());
+        assert_eq!([holds("6", 1_000), holds("6", 0), holds("5", 1_000)], [true, false, false]);
     }
 
     #[test]

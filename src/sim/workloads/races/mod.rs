@@ -33,7 +33,7 @@ use crate::clients::io::Io;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Family, SimEvent, SimRng};
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
+use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
 use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
 use checker::{Call, Loser, Outcome, Role};
@@ -380,18 +380,18 @@ pub(crate) fn check_final_state(world: &mut World) {
     for key in keys {
         world.env.books.check("K1");
         let (races, name) = (world.clients.family::<Races>(), Key::plain(key.name()));
-        if checker::check(races.history(key), 0).is_ok() {
+        if checker::check(races.history(key), &Clocks::default()).is_ok() {
             continue;
         }
         let from_us = races.history(key).iter().map(|call| call.began_us).min().unwrap_or(0);
         let period_us = from_us..=world.env.now_us;
-        let error_us = world.truth.clocks.error_us(period_us.clone());
-        let Err(text) = checker::check(races.history(key), error_us) else {
-            let cause = world.truth.clocks.wrong_during(period_us);
+        let clocks = &world.truth.clocks;
+        let Err(text) = checker::check(races.history(key), clocks) else {
+            let cause = clocks.wrong_during(period_us);
             world.env.books.excuse(MISJUDGED_EXPIRY, &name, cause);
             continue;
         };
-        let lenient = checker::check_with_losers(races.history(key), races.losers(key), error_us);
+        let lenient = checker::check_with_losers(races.history(key), races.losers(key), clocks);
         let cause = lenient.is_ok().then(|| Cause::new("an old feature level", period_us));
         if !world.env.books.excuse(EARLY_LOSER, &name, cause) {
             world.truth.history.violate(ONE_ORDER, &name, text);

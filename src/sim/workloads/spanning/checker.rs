@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 use peerage_core::ordering::OrderBy;
 
 use super::model::{self, CELLS, Keyspace, WRONG_TYPE};
+use crate::oracle::clocks::Clocks;
 use crate::oracle::order::{Specification, Timing};
 
 /// Calls that a violation shows before the one that has no place.
 const SHOWN: usize = 16;
-/// Clocks count whole milliseconds.
-const CLOCK_STEP_US: u64 = 2_000;
 
 /// Commands that take effect at one instant, if at all.
 #[derive(Clone, Debug)]
@@ -47,16 +46,15 @@ struct State {
     watches: BTreeMap<u64, [bool; CELLS.len()]>,
 }
 
-struct Search {
+struct Search<'a> {
     /// Both are in the order of their beginning.
     completed: Vec<Call>,
     unknown: Vec<Call>,
-    /// The most by which two clocks differ.
-    skew_us: u64,
+    clocks: &'a Clocks,
 }
 
 /// Describes the calls that no order explains, if there are any.
-pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), String> {
+pub(super) fn check(mut calls: Vec<Call>, clocks: &Clocks) -> Result<(), String> {
     calls.order_by_key(|call| call.began_us);
     let (completed, unknown): (Vec<_>, Vec<_>) =
         calls.into_iter().partition(|it| it.result.is_some());
@@ -68,8 +66,7 @@ pub(super) fn check(mut calls: Vec<Call>, clock_error_us: u64) -> Result<(), Str
         completed: completed.iter().map(span).collect(),
         unknown: unknown.iter().map(|call| vec![span(call)]).collect(),
     };
-    let skew_us = clock_error_us.saturating_mul(2).saturating_add(CLOCK_STEP_US);
-    timing.search(&Search { completed, unknown, skew_us })
+    timing.search(&Search { completed, unknown, clocks })
 }
 
 impl Call {
@@ -106,7 +103,7 @@ impl Call {
     }
 }
 
-impl Specification for Search {
+impl Specification for Search<'_> {
     type Store = State;
 
     fn after_completed(&self, state: &State, index: usize) -> Vec<State> {
@@ -130,17 +127,14 @@ impl Specification for Search {
     }
 }
 
-impl Search {
+impl Search<'_> {
     /// The states after a call that fit its replies.
     fn place(&self, state: &State, call: &Call) -> Vec<State> {
         views(&state.keyspace, call).iter().filter_map(|it| self.run(state, it, call)).collect()
     }
 
     fn run(&self, state: &State, found: &Keyspace, call: &Call) -> Option<State> {
-        let expiry = |ms: u64| {
-            let first_us = (call.began_us + ms * 1_000).saturating_sub(self.skew_us);
-            (first_us, call.ended_us().saturating_add(ms * 1_000).saturating_add(self.skew_us))
-        };
+        let expiry = |ms: u64| self.clocks.expiry((call.began_us, call.ended_us()), ms * 1_000);
         let mut keyspace = found.clone();
         let replies: Vec<_> = call.commands.iter().map(|it| keyspace.run(it, &expiry)).collect();
         if call.result.as_ref().is_some_and(|(_, told)| *told != replies) {
@@ -200,7 +194,7 @@ mod tests {
     }
 
     fn holds(calls: &[Call]) -> bool {
-        check(calls.to_vec(), 0).is_ok()
+        check(calls.to_vec(), &Clocks::default()).is_ok()
     }
 
     #[test]
@@ -261,7 +255,7 @@ mod tests {
         let pop = |at_s, reply| vec![write.clone(), atomic(at_s, at_s, "BLPOP a b 1", reply)];
         assert!(holds(&pop(4, "[b 7]")) && holds(&pop(7, "nil")));
         for wrong in [pop(4, "nil"), pop(7, "[b 7]")] {
-            assert!(!holds(&wrong) && check(wrong, 1_000_000).is_ok());
+            assert!(!holds(&wrong) && check(wrong, &Clocks::skewed(1_000, (0, 9_000_000))).is_ok());
         }
     }
 }

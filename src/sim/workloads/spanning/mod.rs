@@ -34,7 +34,7 @@ use crate::clients::pace;
 use crate::clients::resp::Poll;
 use crate::clients::resp::replies::Reply;
 use crate::machines::{Env, Family, SimEvent, SimRng};
-use crate::oracle::clocks::MISJUDGED_EXPIRY;
+use crate::oracle::clocks::{Clocks, MISJUDGED_EXPIRY};
 use crate::scenario::Place;
 use crate::world::World;
 use checker::Call;
@@ -330,23 +330,19 @@ pub(crate) fn check_final_state(world: &mut World) {
     });
     for (round, calls) in std::mem::take(&mut world.clients.family_mut::<SpanningClients>().calls) {
         world.env.books.check("SP1 SP2");
-        if checker::check(calls.clone(), 0).is_ok() {
+        if checker::check(calls.clone(), &Clocks::default()).is_ok() {
             continue;
         }
         let from_us = calls.iter().map(|call| call.began_us).min().unwrap_or(0);
         let (key, period_us) = (Key::plain(round.key("a")), from_us..=world.env.now_us);
-        let error_us = world.truth.clocks.error_us(period_us.clone());
-        if let Err(text) = checker::check(calls, error_us) {
+        let clocks = &world.truth.clocks;
+        if let Err(text) = checker::check(calls, clocks) {
             let partitions =
                 model::KEYS.map(|it| world.truth.partition(&Key::plain(round.key(it))).0);
             let text = format!("in {round:?} on partitions {partitions:?}, {text}");
             world.truth.history.violate(SERIALIZABLE, &key, text);
         } else {
-            world.env.books.excuse(
-                MISJUDGED_EXPIRY,
-                &key,
-                world.truth.clocks.wrong_during(period_us),
-            );
+            world.env.books.excuse(MISJUDGED_EXPIRY, &key, clocks.wrong_during(period_us));
         }
     }
     weak_writes::check_final_state(world);
