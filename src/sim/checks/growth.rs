@@ -21,7 +21,7 @@ pub(crate) fn check_full_join(world: &mut World) {
     // A scenario may also ask a full node to receive data, which must wait for room.
     let is_promised = ring.departing.is_empty()
         && ring.factors.is_empty()
-        && world.truth.budget.damaged.is_empty()
+        && !(0..world.hosts.len()).any(|place| world.truth.is_damaged(place))
         && world.operator.kept_full.keys().all(|&place| place < founders);
     if !is_promised {
         return;

@@ -139,14 +139,14 @@ fn ordered_probes(truth: &GroundTruth) -> impl Iterator<Item = Request> {
     truth.ordered.keys.iter().filter(|key| !key.bytes.contains(&b'{')).map(probe)
 }
 
-/// Whether the core contains a majority of a key's replica set, not counting replicas that have
-/// lost data.
+/// Whether the core contains a majority of a key's replica set, not counting replicas that still
+/// lack lost data.
 fn holds_majority(truth: &GroundTruth, hosts: &Hosts, core: &[Place], key: &Key) -> bool {
     let (intact, replicas) = intact_replicas(truth, hosts, core, key);
     intact > replicas / 2
 }
 
-/// How many replicas of a key are in the core and have lost no data, and how many there are.
+/// How many replicas of a key are in the core and are whole, and how many there are.
 pub(super) fn intact_replicas(
     truth: &GroundTruth,
     hosts: &Hosts,
@@ -157,7 +157,7 @@ pub(super) fn intact_replicas(
     let replica_set = layout.replica_set(truth.partition(key));
     let counts = |place: &&Place| {
         let host = &hosts[**place];
-        let is_whole = !host.is_rebuilding() && !truth.budget.damaged.contains(*place);
+        let is_whole = !host.is_rebuilding() && !truth.is_damaged(**place);
         replica_set.contains(&host.node) && is_whole
     };
     (core.iter().filter(counts).count(), replica_set.len())

@@ -49,13 +49,12 @@ fn requests(truth: &GroundTruth) -> Vec<Request> {
         .collect()
 }
 
-/// Whether a majority of a key's replicas in this site has lost no data.
+/// Whether a majority of a key's replicas in this site is whole.
 fn has_majority(world: &World, site: usize, key: &Key) -> bool {
     let World { truth, hosts, .. } = world;
     let Some(layout) = &truth.ring.newest else { return false };
     let replicas = in_site(&truth.sites, layout, layout.replica_set(truth.partition(key)), site);
     let places = replicas.iter().filter_map(|node| hosts.places.get(node));
-    let whole =
-        places.filter(|&it| !hosts[*it].is_rebuilding() && !truth.budget.damaged.contains(it));
+    let whole = places.filter(|&it| !hosts[*it].is_rebuilding() && !truth.is_damaged(*it));
     whole.count() > replicas.len() / 2
 }

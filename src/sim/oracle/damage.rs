@@ -63,6 +63,12 @@ impl GroundTruth {
         self.last_damage(place).filter(|_| self.damages.unrepaired.contains_key(&place))
     }
 
+    /// Whether a node may lack data, so that the checks of progress cannot count on it.
+    pub(crate) fn is_damaged(&self, place: Place) -> bool {
+        let is_repaired = self.last_damage(place).is_some() && self.unrepaired(place).is_none();
+        self.budget.damaged.contains(&place) && !is_repaired
+    }
+
     /// The fault that has left corrupt files on a node's disk, or in its backup.
     pub(crate) fn corruption(&self, place: Place) -> Option<Cause> {
         self.damages.corrupted.get(&place).map(|cause| cause.until(self.history.now_us))

@@ -25,6 +25,7 @@ pub(crate) struct Acks {
 }
 
 const O1: &str = "O1 nothing is sent before it is durable";
+const LOST_COPY: Reason = Reason::anomaly("an acknowledgement counted a write that a disk lost");
 const DESTROYED_HINT: Reason = Reason::anomaly("a fault destroyed a hint before the reply arrived");
 
 /// Checks a claim of a message that is about to leave a node.
@@ -44,7 +45,9 @@ pub(crate) fn check_statement(
             check_values(truth, place, *partition, key, object);
         }
         Statement::Durable(events) => {
-            let missing = events.iter().find(|&&event| !truth.is_on_disk(place, event)).copied();
+            let missing = events.iter().copied().find(|&event| {
+                !truth.has_stored(place, event) && !excuse_lost_copy(truth, None, event)
+            });
             if let Some((_, dot)) = missing {
                 let text = format!(
                     "n{} reports {dot} as durable, but it was never on its disk",
@@ -54,8 +57,12 @@ pub(crate) fn check_statement(
             }
         }
         Statement::Kept(partition, key, dots) => {
-            let is_missing = |dot: &&Dot| !is_kept(truth, place, key, (*partition, **dot));
-            if let Some(dot) = dots.iter().find(is_missing) {
+            let is_missing = |&dot: &Dot| {
+                !truth.ledger.has_kept(place, key, dot)
+                    && !excuse_lost_copy(truth, Some(key), (*partition, dot))
+            };
+            let missing = dots.iter().copied().find(is_missing);
+            if let Some(dot) = missing {
                 let text = format!(
                     "n{} reports that it stores {dot}, but it was never on its disk",
                     place + 1
@@ -75,6 +82,22 @@ pub(crate) fn check_statement(
                 truth.violate(O1, text);
             }
         }
+    }
+}
+
+fn excuse_lost_copy(truth: &mut GroundTruth, key: Option<&Key>, event: (PartitionId, Dot)) -> bool {
+    let cause = truth.history.loss_among([event]);
+    truth.history.excuses.grant(LOST_COPY, key, cause)
+}
+
+/// Counts an acknowledged write whose copies cannot be counted, because a fault has destroyed it
+/// or a successor.
+fn count_lost_copies(truth: &mut GroundTruth, key: &Key, id: WriteId) {
+    if !truth.budget.damaged.is_empty() {
+        let (partition, history) = (truth.partition(key), &truth.history);
+        let dots = history.dots_of(id).flat_map(|dot| history.descendants(partition, key, dot));
+        let cause = history.loss_among(dots.map(|dot| (partition, dot)));
+        truth.history.excuse(LOST_COPY, key, cause);
     }
 }
 
@@ -134,6 +157,7 @@ pub(crate) fn check_acknowledged(
         let text = format!("write {} reports {acks:?}, but the required count is {needed}", id.0);
         truth.history.violate("O1 acknowledged writes are durable", key, text);
     }
+    count_lost_copies(truth, key, id);
     let places = 0..hosts.len();
     let count = |dots: &[Dot]| {
         let any = |has: &dyn Fn(Place, Dot) -> bool| {

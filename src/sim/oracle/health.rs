@@ -139,7 +139,7 @@ impl GroundTruth {
         let is_degraded = env.options.disk_us >= SLOW_DISK_US
             || host.original.is_some()
             || clock_error_ms > CLOCK_ERROR_MS_MAX;
-        let is_unsound = self.budget.damaged.contains(&place)
+        let is_unsound = self.is_damaged(place)
             || host.disk.misreads > 0
             || host.slow.0 > now_us
             || disk_faults.settled_us(now_us) > now_us.max(disk_faults.stuck_until_us)

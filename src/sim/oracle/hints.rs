@@ -11,6 +11,9 @@ use peerage_core::shard::{HINT_BUCKET, Record, hinted};
 use super::GroundTruth;
 use crate::machines::Hosts;
 use crate::scenario::Place;
+use crate::trace::excuses::Reason;
+
+const LOST_DELIVERY: Reason = Reason::anomaly("a hint was deleted after a disk lost its write");
 
 /// The latest contents of each hint, by node and hint key.
 #[derive(Debug, Default)]
@@ -50,15 +53,18 @@ impl Hints {
         let kept: Vec<Dot> = events.filter(was_kept).collect();
         let lacks = |&(member, dot): &(Place, Dot)| {
             let descendants = truth.history.descendants(record.partition, &item.key, dot);
+            let events = descendants.iter().chain([&dot]).map(|&dot| (record.partition, dot));
             // The keys of the log have no causal history that would name descendants.
             let is_covered = truth.ordered.is_ordered(&item.key)
-                && (truth.is_on_disk(member, (record.partition, dot))
-                    || truth.ledger.has_covered(member, &item.key, dot));
-            !is_covered
-                && !descendants.iter().any(|&dot| truth.is_on_disk(member, (record.partition, dot)))
+                && truth.ledger.has_covered(member, &item.key, dot);
+            if is_covered || events.clone().any(|event| truth.has_stored(member, event)) {
+                return false;
+            }
+            let cause = truth.history.loss_among(events);
+            !truth.history.excuse(LOST_DELIVERY, &item.key, cause)
         };
-        let all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
-        if let Some((member, dot)) = all.into_iter().find(lacks) {
+        let mut all = members.iter().flat_map(|&member| kept.iter().map(move |&dot| (member, dot)));
+        if let Some((member, dot)) = all.find(lacks) {
             let text = format!(
                 "n{} dropped the hint for {dot}, which n{} has not stored",
                 place + 1,

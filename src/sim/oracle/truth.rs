@@ -108,11 +108,14 @@ impl GroundTruth {
         self.history.note_time(clocks.max().unwrap_or_default());
     }
 
+    /// Whether a node's disk, or one that it had before, has held an event.
+    pub(crate) fn has_stored(&self, place: Place, event: Event) -> bool {
+        self.ledger.has_held(place, event) || self.ledger.had_stored(place, event)
+    }
+
     /// Whether a node's disk has held an event, or a disk falsely acknowledged it.
     pub(crate) fn is_on_disk(&self, place: Place, event: Event) -> bool {
-        self.ledger.has_held(place, event)
-            || self.ledger.had_stored(place, event)
-            || self.history.is_lost(event)
+        self.has_stored(place, event) || self.history.is_lost(event)
     }
 
     /// The same, or whether the disk holds the write of this key in a vote.

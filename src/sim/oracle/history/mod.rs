@@ -39,7 +39,7 @@ use crate::scenario::sites::SITES_MAX;
 use crate::trace::excuses::{Cause, Excuses, LOST_WRITE};
 use causal_past::join_shown;
 use dots::Dots;
-use exemptions::{DROPPED_LOSER, FORFEIT};
+use exemptions::{DROPPED_LOSER, FORFEIT, FORGOTTEN_READ};
 pub(crate) use reach::{Reach, Read};
 pub use scans::Scan;
 pub use sessions::Witnessed;
@@ -326,6 +326,9 @@ impl History {
         let gone: Dots = mint.replaced.iter().copied().filter(|&d| self.is_gone(key, d)).collect();
         let nothing = Dots::default();
         let forged = self.keys.get(key).map(|facts| facts.forged.clone()).unwrap_or_default();
+        let has_unseen = |seen: &Dots| {
+            mint.replaced.iter().any(|dot| !seen.contains(dot) && !gone.contains(dot))
+        };
         if let Some(write) = mint.write.and_then(|id| self.writes.get_mut(&id)) {
             write.dots.insert(dot);
             let at_most = match &write.claim {
@@ -338,7 +341,12 @@ impl History {
                 }
                 Claim::Shown(at_most) => {
                     let until_us = mint.write.and_then(|id| self.shown_until_us.get(&id));
-                    until_us.is_none_or(|&us| self.now_us <= us).then_some(at_most)
+                    let forgotten_us = until_us.copied().filter(|&us| us < self.now_us);
+                    let cause = forgotten_us
+                        .filter(|_| has_unseen(at_most))
+                        .map(|us| Cause::new("a bound on remembered reads", us..=self.now_us));
+                    self.excuses.grant(FORGOTTEN_READ, Some(key), cause);
+                    forgotten_us.is_none().then_some(at_most)
                 }
             };
             if let Some(at_most) = at_most {
@@ -348,6 +356,9 @@ impl History {
                     // The cap on losing values does not apply to a write with a context.
                     let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
                     self.on_unseen_dropped(&mint, unseen, may_drop);
+                } else if has_unseen(at_most) {
+                    let cause = Cause::new("a forged context", write.began_us..=self.now_us);
+                    self.excuse(FORFEIT, key, Some(cause));
                 }
             }
         }

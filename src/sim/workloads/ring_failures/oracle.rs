@@ -84,7 +84,7 @@ fn is_up(io: &Io<'_>, place: Place) -> bool {
     let host = &io.hosts[place];
     host.process.as_ref().is_some_and(|process| !process.is_impaired())
         && host.paused_until_us <= io.env.now_us
-        && (host.replaces || !io.truth.budget.damaged.contains(&place))
+        && (host.replaces || !io.truth.is_damaged(place))
 }
 
 /// Whether the network, a disk or a clock has had a fault.
