@@ -129,7 +129,8 @@ fn check_values(
     if let Some(entry) = wrong {
         let value = entry.payload.escape_ascii();
         let text = format!("n{} sent {value} as {}", place + 1, entry.dot);
-        truth.history.violate("W3 no wrong value is replicated", key, text);
+        let written_us = truth.history.minted_us(partition, entry.dot);
+        truth.history.violate_write("W3 no wrong value is replicated", key, written_us, text);
     }
 }
 

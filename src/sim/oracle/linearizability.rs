@@ -10,12 +10,16 @@ use bytes::Bytes;
 use peerage_core::hash::Key;
 use peerage_core::ordering::OrderBy;
 
-use super::History;
 use super::clocks::{Clocks, MISJUDGED_EXPIRY};
 use super::order::{Specification, Timing};
+use super::{History, rollbacks};
 
 /// A search that fails is slow, so one that only decides whether an excuse is needed ends early.
 const STRICT_STATES_PER_CALL: usize = 50;
+/// Stands for every value that no call has seen.
+const UNOBSERVED: &[u8] = b"an unobserved value";
+/// Stands for the contents of a key about which nothing is known.
+const ANYTHING: &[u8] = b"any value or none";
 
 /// One operation of a client, with all its attempts.
 #[derive(Clone, Debug)]
@@ -78,12 +82,15 @@ struct Search<'a> {
     /// Calls with an unknown outcome. Those that do the same are interchangeable, so they form one
     /// class and are used in the order of their beginning.
     unknown: Vec<UnknownCalls>,
+    /// The values that calls have returned or compared with.
+    seen: BTreeSet<&'a Bytes>,
     /// `None` if no clock counts as wrong.
     clocks: Option<&'a Clocks>,
 }
 
 /// The keys whose calls have no valid order, each with a description. After a clock fault, a value
-/// may expire early by the error, and the next operation may see it again.
+/// may expire early by the error, and the next operation may see it again. The calls before
+/// and after the period of a copied disk must each have an order.
 pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> Vec<(Key, String)> {
     let mut groups: Vec<(BTreeSet<&Key>, Vec<&Call>)> = Vec::new();
     for call in calls {
@@ -100,26 +107,70 @@ pub(crate) fn check(calls: &[Call], clocks: &Clocks, history: &mut History) -> V
         groups.push((keys, members));
     }
     let failure = |(keys, calls): (BTreeSet<&Key>, Vec<&Call>)| {
-        let (key, strict) = (*keys.first()?, Search::new(&calls, None));
-        let from_us = calls.iter().map(|call| call.began_us).min()?;
-        let Some(cause) = clocks.wrong_during(from_us..=history.now_us) else {
-            return Some((key.clone(), strict.timing().search(&strict).err()?));
-        };
-        strict.timing().search_up_to(&strict, STRICT_STATES_PER_CALL * calls.len()).err()?;
-        let skewed: Vec<Call> = calls.iter().map(|call| call.by_wrong_clocks(clocks)).collect();
-        let lenient = Search::new(&skewed.iter().collect::<Vec<_>>(), Some(clocks));
-        let text = lenient.timing().search(&lenient).err();
-        history.excuse(MISJUDGED_EXPIRY, key, text.is_none().then_some(cause));
-        Some((key.clone(), text?))
+        let key = *keys.first()?;
+        let mut text = find_disorder(key, &calls, clocks, history)?;
+        let copies = keys.iter().filter_map(|key| history.rollbacks.disorder(key, history.now_us));
+        if let Some(copy) = copies.max_by_key(|copy| copy.until_us) {
+            history.excuse(rollbacks::LOST, key, Some(copy));
+            let parts = [before(&calls, copy.from_us), after(&calls, &keys, copy.until_us)];
+            text = parts.iter().find_map(|part| {
+                find_disorder(key, &part.iter().collect::<Vec<_>>(), clocks, history)
+            })?;
+        }
+        Some((key.clone(), text))
     };
     groups.into_iter().filter_map(failure).collect()
 }
 
+fn find_disorder(
+    key: &Key,
+    calls: &[&Call],
+    clocks: &Clocks,
+    history: &mut History,
+) -> Option<String> {
+    let strict = Search::new(calls, None);
+    let from_us = calls.iter().map(|call| call.began_us).min()?;
+    let Some(cause) = clocks.wrong_during(from_us..=history.now_us) else {
+        return strict.timing().search(&strict).err();
+    };
+    strict.timing().search_up_to(&strict, STRICT_STATES_PER_CALL * calls.len()).err()?;
+    let skewed: Vec<Call> = calls.iter().map(|call| call.by_wrong_clocks(clocks)).collect();
+    let lenient = Search::new(&skewed.iter().collect::<Vec<_>>(), Some(clocks));
+    let text = lenient.timing().search(&lenient).err();
+    history.excuse(MISJUDGED_EXPIRY, key, text.is_none().then_some(cause));
+    text
+}
+
+/// The history as it was known at a time.
+fn before(calls: &[&Call], at_us: u64) -> Vec<Call> {
+    let begun = calls.iter().filter(|call| call.began_us < at_us);
+    begun.map(|call| call.with_result_if(call.ended_us() < at_us)).collect()
+}
+
+/// The history from a time at which the keys may have held anything.
+fn after(calls: &[&Call], keys: &BTreeSet<&Key>, at_us: u64) -> Vec<Call> {
+    let value = Some(Bytes::from_static(ANYTHING));
+    let forget = Action::Write { value, expiry: None, guard: Guard::Always };
+    let steps = keys.iter().map(|&key| (key.clone(), forget.clone())).collect();
+    let ended = Some((0, vec![Observed::default(); keys.len()]));
+    let open = calls.iter().filter(|call| call.ended_us() > at_us);
+    let open = open.map(|call| call.with_result_if(call.began_us > at_us));
+    open.chain([Call { began_us: 0, ended, steps }]).collect()
+}
+
 impl Call {
+    fn ended_us(&self) -> u64 {
+        self.ended.as_ref().map_or(u64::MAX, |ended| ended.0)
+    }
+
+    fn with_result_if(&self, is_kept: bool) -> Self {
+        Self { ended: self.ended.clone().filter(|_| is_kept), ..self.clone() }
+    }
+
     /// The same call, whose values expire as early as these clocks may have made them.
     fn by_wrong_clocks(&self, clocks: &Clocks) -> Self {
         let mut call = self.clone();
-        let span = (self.began_us, self.ended.as_ref().map_or(u64::MAX, |ended| ended.0));
+        let span = (self.began_us, self.ended_us());
         for (_, action) in &mut call.steps {
             if let Action::Write { expiry: Some(at_us), .. }
             | Action::Expire { expiry: Some(at_us), .. } = action
@@ -144,8 +195,8 @@ impl<'a> Search<'a> {
             calls.iter().partition(|call| call.ended.is_some());
         completed.order_by_key(|call| call.began_us);
         open.order_by_key(|call| call.began_us);
-        let results = completed.iter().flat_map(|call| &call.ended).flat_map(|(_, all)| all);
-        let guards = calls.iter().flat_map(|call| &call.steps).filter_map(|(_, action)| {
+        let results = completed.iter().flat_map(|&call| &call.ended).flat_map(|(_, all)| all);
+        let guards = calls.iter().flat_map(|&call| &call.steps).filter_map(|(_, action)| {
             let Action::Write { guard: Guard::Holds(value), .. } = action else { return None };
             value.as_ref()
         });
@@ -156,7 +207,7 @@ impl<'a> Search<'a> {
             let steps = call.steps.iter().map(|(key, it)| (key.clone(), generalise(it, &seen)));
             classes.entry(steps.collect::<Vec<_>>()).or_default().push(call.began_us);
         }
-        Self { completed, unknown: classes.into_iter().collect(), clocks }
+        Self { completed, unknown: classes.into_iter().collect(), seen, clocks }
     }
 
     fn timing(&self) -> Timing {
@@ -164,6 +215,18 @@ impl<'a> Search<'a> {
         let spans = |class: &UnknownCalls| class.1.iter().map(|&at_us| (at_us, u64::MAX)).collect();
         let completed = self.completed.iter().filter_map(span).collect();
         Timing { completed, unknown: self.unknown.iter().map(spans).collect() }
+    }
+
+    /// The contents that a cell may stand for, as far as any call could tell them apart.
+    fn instances(&self, cell: Cell) -> Vec<Cell> {
+        if cell.as_ref().is_none_or(|(value, _)| value[..] != *ANYTHING) {
+            return vec![cell];
+        }
+        let seen = self.seen.iter().copied();
+        let lower = seen.clone().filter_map(number).map(|sum| Bytes::from((sum - 1).to_string()));
+        let values = seen.cloned().chain(lower).chain([Bytes::from_static(UNOBSERVED)]);
+        let cells = values.flat_map(|value| [Some((value.clone(), None)), Some((value, Some(0)))]);
+        cells.chain([None]).collect()
     }
 
     /// The states after a call that fit its results. It may have seen each key expired or not.
@@ -176,17 +239,19 @@ impl<'a> Search<'a> {
     ) -> Vec<BTreeMap<Key, Cell>> {
         let mut outcomes = vec![cells.clone()];
         for (index, (key, action)) in steps.iter().enumerate() {
-            let cell = cells.get(key).cloned().flatten();
-            let due_us = cell.as_ref().and_then(|cell| cell.1).filter(|&at_us| at_us <= ended_us);
-            let may_revive = due_us.is_some_and(|due_us| self.may_revive(due_us, ended_us));
             let mut afterwards = BTreeSet::new();
-            for seen in [cell.clone()].into_iter().chain(due_us.map(|_| None)) {
-                let (written, observed) = apply(&seen, action);
-                // A node hides an expired value from a reader by its own clock, after the read.
-                let is_permanent = !may_revive && *action != Action::Read;
-                let unchanged = if is_permanent { seen } else { cell.clone() };
-                if results.is_none_or(|results| results[index].fits(&observed)) {
-                    afterwards.insert(written.unwrap_or(unchanged));
+            for cell in self.instances(cells.get(key).cloned().flatten()) {
+                let due_us =
+                    cell.as_ref().and_then(|cell| cell.1).filter(|&at_us| at_us <= ended_us);
+                let may_revive = due_us.is_some_and(|due_us| self.may_revive(due_us, ended_us));
+                for seen in [cell.clone()].into_iter().chain(due_us.map(|_| None)) {
+                    let (written, observed) = apply(&seen, action);
+                    // A node hides an expired value from a reader by its own clock, after the read.
+                    let is_permanent = !may_revive && *action != Action::Read;
+                    let unchanged = if is_permanent { seen } else { cell.clone() };
+                    if results.is_none_or(|results| results[index].fits(&observed)) {
+                        afterwards.insert(written.unwrap_or(unchanged));
+                    }
                 }
             }
             let with = |cells: &BTreeMap<Key, Cell>, cell: &Cell| {
@@ -284,7 +349,7 @@ fn generalise(action: &Action, seen: &BTreeSet<&Bytes>) -> Action {
         && !seen.contains(value)
         && number(value).is_none()
     {
-        *value = Bytes::from_static(b"an unobserved value");
+        *value = Bytes::from_static(UNOBSERVED);
     }
     if let Action::Write { expiry: Some(at_us), .. } | Action::Expire { expiry: Some(at_us), .. } =
         &mut action
@@ -359,6 +424,20 @@ mod tests {
         };
         assert!(!holds(&[lock("a", 0), lock("b", 10)]));
         assert!(holds(&[lock("a", 0), lock("b", 60)]));
+    }
+
+    #[test]
+    fn a_history_has_an_order_before_and_after_an_excused_period() {
+        let parts_hold = |sums: [&'static str; 5]| {
+            let calls = (1..)
+                .zip(sums)
+                .map(|(at, sum)| call((at * 10, Some(at * 10 + 1)), &[increment(sum)]));
+            let (calls, key) = (calls.collect::<Vec<_>>(), Key::plain("n"));
+            let calls: Vec<&Call> = calls.iter().collect();
+            [holds(&before(&calls, 25)), holds(&after(&calls, &[&key].into(), 35))]
+        };
+        assert_eq!(parts_hold(["1", "2", "1", "7", "8"]), [true, true]);
+        assert_eq!(parts_hold(["1", "1", "1", "7", "7"]), [false, false]);
     }
 
     #[test]

@@ -385,7 +385,8 @@ fn undecided(world: &World) -> Vec<Key> {
 fn check_batches(world: &mut World) {
     for batch in std::mem::take(&mut world.truth.batches) {
         if let Some((key, text)) = world.truth.history.partial_batch(&batch) {
-            world.truth.history.violate("B1 batches are atomic", &key, text);
+            let began_us = world.truth.history.began_us(batch[0]);
+            world.truth.history.violate_write("B1 batches are atomic", &key, began_us, text);
         }
     }
 }

@@ -31,7 +31,7 @@ pub(crate) fn draw_options(options: &mut Options) {
     let mut log = calm.log;
     log.conditional = 50;
     (log.extras.absent_witness, log.extras.bounds) = (true, options.log.extras.bounds);
-    *options = Options { nodes, log, duration_us: 20_000_000, ..calm };
+    *options = Options { nodes, log, duration_us: 26_000_000, ..calm };
 }
 
 /// The faults, if the run has them.
@@ -46,7 +46,8 @@ pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
     let split = |at: usize| Fault::Partition(vec![places[..at].to_vec(), places[at..].to_vec()]);
     let mut plan = vec![(CUT_US, split(2)), (BACKUP_US, Fault::Node(node, NodeFault::Backup))];
     let restore = |how| [(COPY_US, split(1)), (COPY_US + 1, Fault::Node(node, how))];
-    match rng.random_range(0..6_u8) {
+    let variant = rng.random_range(0..6_u8);
+    match variant {
         0 | 5 => plan.push((COPY_US, Fault::Node(other, NodeFault::Clone(node)))),
         1 | 2 => {
             plan.extend(restore(NodeFault::Ring(RingStep::RestoreWithFlag)));
@@ -58,6 +59,12 @@ pub(crate) fn draw_steps(options: &Options) -> Vec<Step> {
         }
         _ => plan.extend(restore(NodeFault::Restore)),
     }
-    plan.push((COPY_US + rng.random_range(1_000_000..6_000_000), Fault::Heal));
+    let healed_us = COPY_US + rng.random_range(1_000_000..6_000_000);
+    plan.push((healed_us, Fault::Heal));
+    if variant == 0 {
+        // The operator restarts the original as its warning says, while the clients go on.
+        plan.push((healed_us + 2_000_000, Fault::Crash(node)));
+        plan.push((healed_us + 2_100_000, Fault::Start(node)));
+    }
     plan.into_iter().map(|(at_us, fault)| Step { at_us, action: Action::Fault(fault) }).collect()
 }

@@ -299,6 +299,9 @@ impl World {
         }
         rollbacks::observe(&mut self.truth, &self.hosts, place, self.env.now_us);
         for effect in effects.drain(..) {
+            if let Effect::Put(_, _, batch) = &effect {
+                self.truth.history.rollbacks.on_put(place, batch, self.env.now_us);
+            }
             // Drop the effects of a process that has stopped. Also hide a clone's state from the
             // oracles: its disk will be discarded, and the host's own restored.
             let host = &self.hosts[place];

@@ -26,7 +26,7 @@ impl History {
                 }
             } else {
                 let text = format!("{dot} replaced {other}, which was never issued");
-                self.violate("D4 contexts are sound", key, text);
+                self.violate_write("D4 contexts are sound", key, 0, text);
             }
             past.insert(other);
         }

@@ -61,7 +61,7 @@ impl History {
             self.excuse(reason, key, Some(cause));
         } else {
             let text = format!("{} was returned after it had been deleted", value.escape_ascii());
-            self.violate(GONE, key, text);
+            self.violate_write(GONE, key, written_us, text);
         }
     }
 

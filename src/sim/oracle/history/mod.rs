@@ -406,7 +406,8 @@ impl History {
         let cause = Cause::new("a write without a context", self.now_us..=self.now_us);
         if !self.excuse(DROPPED_LOSER, mint.key, may_drop.then_some(cause.at(mint.place))) {
             let text = format!("{} replaced {unseen}, which its writer had not seen", mint.dot);
-            self.violate("D2 no concurrent write is dropped", mint.key, text);
+            let written_us = self.minted_us(mint.partition, unseen);
+            self.violate_write("D2 no concurrent write is dropped", mint.key, written_us, text);
         }
     }
 
@@ -522,7 +523,7 @@ impl History {
         let strange: Vec<Bytes> = strange.cloned().collect();
         for value in strange {
             let text = format!("{} was returned but never written", value.escape_ascii());
-            self.violate("W3 no wrong value is returned", key, text);
+            self.violate_write("W3 no wrong value is returned", key, 0, text);
         }
         let missed = reader.and_then(|reader| self.missed(partition, key, values, reader));
         if let Some((id, dots)) = missed
@@ -538,7 +539,7 @@ impl History {
                 )
             };
             let text = format!("a read missed write {} ({dots:?}), {when} before it began", id.0);
-            self.violate(promise, key, text);
+            self.violate_write(promise, key, self.began_us(id), text);
         }
         if let Some(reader) = reader {
             self.check_deletions(partition, key, values, reader);
@@ -632,13 +633,13 @@ impl History {
                 if copies.clone().all(|copy| replacer(copy).is_some()) {
                     let by = replacer(dot).map(|it| format!(" by {it}")).unwrap_or_default();
                     let text = format!("{dot} was replaced{by} but has reappeared");
-                    found.push(("T1 no replaced value reappears", text, Dots::default()));
+                    found.push(("T1 no replaced value reappears", text, dot, Dots::default()));
                 } else if copies.clone().all(|copy| facts.replaced.contains(&copy)) {
                     excused.extend(self.loss_of(key, |_, later| later.past.contains(&dot)));
                 }
                 if fate == Fate::Refused {
                     let text = format!("{dot} was refused but is present");
-                    found.push(("V1 a refused write is never applied", text, Dots::default()));
+                    found.push(("V1 a refused write is never applied", text, dot, Dots::default()));
                 }
             } else if fate == Fate::Acknowledged
                 && event.value.is_some()
@@ -656,15 +657,15 @@ impl History {
                 }
                 let text =
                     format!("{dot} was acknowledged, but no surviving version descends from it");
-                found.push(("D1 no acknowledged write is lost", text, dots));
+                found.push(("D1 no acknowledged write is lost", text, dot, dots));
             }
         }
         for (reason, cause) in excused {
             self.excuse(reason, key, Some(cause));
         }
-        for (invariant, text, lost) in found {
+        for (invariant, text, dot, lost) in found {
             if self.has_copy(partition, &lost) || !self.excuses(partition, key, &lost) {
-                self.violate(invariant, key, text);
+                self.violate_write(invariant, key, self.minted_us(partition, dot), text);
             }
         }
     }
@@ -711,11 +712,31 @@ impl History {
 
     /// Records a violation that another oracle found.
     pub fn violate(&mut self, invariant: &'static str, key: &Key, text: String) {
+        self.violate_write(invariant, key, self.now_us, text);
+    }
+
+    /// When an event was minted; 0 if the history does not know it.
+    pub(crate) fn minted_us(&self, partition: PartitionId, dot: Dot) -> u64 {
+        self.events.get(&(partition, dot)).map_or(0, |event| event.at_us)
+    }
+
+    pub(crate) fn began_us(&self, id: WriteId) -> u64 {
+        self.writes.get(&id).map_or(self.now_us, |write| write.began_us)
+    }
+
+    /// Records a violation that concerns a write of an earlier time, or with 0 an unknown write.
+    pub(crate) fn violate_write(
+        &mut self,
+        invariant: &'static str,
+        key: &Key,
+        written_us: u64,
+        text: String,
+    ) {
         if self.checked_only.is_some_and(|ids| !ids.iter().any(|id| invariant.starts_with(id))) {
             return;
         }
         let at_us = self.now_us;
-        if let Some((reason, cause)) = self.rollbacks.explain(invariant, key, at_us) {
+        if let Some((reason, cause)) = self.rollbacks.explain(invariant, key, written_us, at_us) {
             self.excuse(reason, key, Some(cause));
             return;
         }

@@ -19,12 +19,20 @@ impl History {
                 || events.clone().any(|event| event.past.contains(dot))
         });
         if !is_known {
+            let was_minted =
+                self.keys.get(key).is_some_and(|facts| facts.by_value.contains_key(value));
+            let written_us = if was_minted { self.began_us(id) } else { 0 };
             let value = value.escape_ascii();
             let text = format!(
                 "write {} returned {value} as the previous value, but did not replace it",
                 id.0
             );
-            self.violate("D5 a write returns the value that it replaced", key, text);
+            self.violate_write(
+                "D5 a write returns the value that it replaced",
+                key,
+                written_us,
+                text,
+            );
         }
     }
 }

@@ -105,7 +105,12 @@ impl History {
             if !self.excuse(FORGOTTEN_PAST, key, dispute)
                 && !self.excuses(partition, key, &[dot].into())
             {
-                self.violate(S1, key, format!("{dot} {what}"));
+                self.violate_write(
+                    S1,
+                    key,
+                    self.minted_us(partition, dot),
+                    format!("{dot} {what}"),
+                );
             }
         }
     }

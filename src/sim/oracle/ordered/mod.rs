@@ -53,6 +53,8 @@ pub(crate) struct Ordered {
     pub(crate) stored_keys: BTreeSet<Key>,
     /// The key of each dot of a log, and its value once that was seen.
     decided: BTreeMap<Event, (Key, Option<Bytes>)>,
+    /// The dots that have been reported for naming two writes.
+    forked: BTreeSet<Event>,
     /// Versions with an expiry. Each replica purges them in its own time.
     expiring: BTreeSet<(Key, Dot)>,
     /// When the hidden keys of unfinished uploads expire.
@@ -116,7 +118,7 @@ impl Ordered {
             let known = self.decided.entry((partition, dot));
             let (first_key, first_value) = known.or_insert_with(|| (key.clone(), None));
             let first_value = value.map(|value| &*first_value.get_or_insert_with(|| value.clone()));
-            if first_key != key || first_value != value {
+            if (first_key != key || first_value != value) && self.forked.insert((partition, dot)) {
                 let text =
                     format!("n{} stores another write as {dot} than was stored before", put.0 + 1);
                 history.violate("L2 a dot of a log names one write", key, text);

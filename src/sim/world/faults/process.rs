@@ -3,7 +3,7 @@
 //! The oracles ignore a clone's disk, so any write that it acknowledges is a violation. A clone
 //! ends at the next fault, or as soon as its original stops or a node no longer reaches that. One
 //! that starts behind a partition goes on, and `oracle/rollbacks.rs` judges it, like a restore that
-//! not every member could reveal.
+//! not every member could reveal, and like a clone whose check is too short to hear a refusal.
 
 use peerage_core::api::BucketChange;
 use peerage_core::bounds::Bound;
@@ -17,6 +17,7 @@ use super::Planner;
 use super::planner::Plan;
 use crate::machines::{Env, Host, Hosts, Process, SimDisk};
 use crate::oracle::GroundTruth;
+use crate::oracle::rollbacks::CopyKind;
 use crate::scenario::Place;
 use crate::scenario::faults::{DiskFault, Fault, NodeFault, RingStep};
 use crate::world::World;
@@ -56,6 +57,7 @@ impl World {
                 let extent = process.map_or_else(Extent::default, Process::extent);
                 self.hosts[place].backup = Some((self.hosts[place].disk.clone(), extent));
                 self.truth.ledger.note_backup(place);
+                self.truth.history.rollbacks.note_backup(place, now_us);
             }
             NodeFault::Restore => return self.restore(place, None),
             NodeFault::Ring(RingStep::RestoreWithFlag) => {
@@ -79,13 +81,16 @@ impl World {
     /// Starts a node from a copy of another node's directory, and so with that node's identity. The
     /// oracles ignore the clone's puts, because no guarantee may depend on a clone.
     fn clone_directory(&mut self, place: Place, of: Place) {
+        let now_us = self.env.now_us;
         let is_hidden = !self.env.network.passes(of, place) && self.hosts[of].actor().is_some();
         if is_hidden && may_replace_disk(&self.truth, &self.hosts, of) {
             self.truth.budget.damaged.insert(of);
-            self.truth.history.rollbacks.watch(place, of, false);
+            self.truth.history.rollbacks.watch_clone(CopyKind::HiddenClone, place, of, now_us);
         } else if !may_clone(&self.env, &self.hosts, place, of) {
             self.truth.budget.spared += 1;
             return;
+        } else if !has_patient_check() {
+            self.truth.history.rollbacks.watch_clone(CopyKind::HastyClone, place, of, now_us);
         }
         self.stop(place);
         self.close_links_to(place);
@@ -123,6 +128,7 @@ impl World {
     /// Gives a node that runs as a clone its own directory and identity back.
     pub(super) fn end_clone(&mut self) {
         let Some(place) = self.hosts.clone_place() else { return };
+        self.truth.history.rollbacks.end_clone(place, self.env.now_us);
         self.stop(place);
         self.close_links_to(place);
         let host = &mut self.hosts[place];
@@ -153,7 +159,7 @@ impl World {
         }
         self.truth.ledger.note_restore(place);
         if !is_safe {
-            self.truth.history.rollbacks.watch(place, place, has_witness);
+            self.truth.history.rollbacks.watch_restore(place, has_witness);
         }
         true
     }
@@ -187,7 +193,6 @@ impl World {
 /// Whether a node may start as a clone of another.
 pub(super) fn may_clone(env: &Env, hosts: &Hosts, place: Place, of: Place) -> bool {
     place != of
-        && has_patient_check()
         // Of two processes that start together, neither is the original.
         && hosts[of].actor().is_some()
         && env.network.cuts().next().is_none()
