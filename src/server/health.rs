@@ -190,7 +190,8 @@ pub(super) fn review(shared: &Shared) {
     let now = current_conditions(shared);
     let before = gauges.set_conditions(now);
     for condition in now.iter().filter(|&condition| !before.has(condition)) {
-        let (what, advice) = (condition.describe("this node"), condition.advice());
+        let (what, advice) =
+            (condition.describe("this node"), condition.advice(&shared.view.borrow()));
         log!(WARN, node = %shared.name, condition = condition.name(), "{what}; {advice}");
     }
     for condition in before.iter().filter(|&condition| !now.has(condition)) {

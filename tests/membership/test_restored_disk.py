@@ -47,6 +47,8 @@ class RestoredDisk(unittest.TestCase):
             restored.start()
             restored.wait_log("Rebuilding")
             self.assertIsNone(attempt(restored, "SET lock bob NX"))
+            for node in (restored, other):
+                node.wait_log("was restored and waits for")
             witness.start()
             wait_for("the rebuild", lambda: not mark.exists())
             wait_for("the lock", lambda: attempt(restored, "GET lock") == "ada")

@@ -85,7 +85,7 @@ use membership::gossip::Gossip;
 use membership::handshake::Handshakes;
 use membership::identity::next_epoch;
 use membership::join::Joins;
-use membership::restored::ForkWatch;
+use membership::restored::{ForkWatch, WaitLog};
 use membership::rollback::RollbackDetector;
 use membership::witnesses::Witnesses;
 use publisher::Publisher;
@@ -228,6 +228,7 @@ pub struct Cluster {
     ring: ring::Driver,
     rollback: RollbackDetector,
     forks: ForkWatch,
+    restore_waits: WaitLog,
     gossip: Gossip,
     detector: FailureDetector,
     clocks: Clocks,
@@ -265,6 +266,7 @@ impl Cluster {
                 now.mono,
             ),
             forks: ForkWatch::default(),
+            restore_waits: WaitLog::default(),
             gossip: Gossip::new(recovered.moved, now.mono),
             detector: FailureDetector::new(now.mono),
             clocks: Clocks::new(now.mono),
@@ -305,6 +307,11 @@ impl Cluster {
         }
         if self.rollback.restored().is_some() {
             self.follow_restore();
+        }
+        if self.restore_waits.is_due(now.mono) {
+            let view = RingView::new(&self.cx, &self.gossip, &self.detector, &self.rollback);
+            let waits = view.restore_waits();
+            self.restore_waits.on_look(&mut self.cx, waits);
         }
         self.gossip.on_tick(&mut self.cx);
         self.detector.on_tick(&mut self.cx, &mut self.gossip.facts);
@@ -381,6 +388,7 @@ impl Cluster {
         {
             self.rollback.on_shards_complete(&self.cx);
         }
+        self.gossip.is_restored = self.rollback.restored().is_some();
     }
 
     /// Sends the heartbeats that are due, and closes dead links.

@@ -49,6 +49,7 @@ pub(crate) struct Member {
     ring: String,
     rebuilding: u64,
     catching_up: bool,
+    restore_waits_for: Vec<String>,
     conditions: Vec<String>,
 }
 
@@ -90,7 +91,10 @@ impl RingState {
         let rebuilding = rebuilding.map(|member| {
             format!("rebuilding: {} on {}", counted(member.rebuilding, "replica"), member.name)
         });
-        let behind = self.members.iter().filter(|it| it.catching_up && self.change.is_none());
+        // A member cannot confirm that it has caught up while a restored one waits.
+        let is_explained = self.change.is_some()
+            || self.members.iter().any(|member| !member.restore_waits_for.is_empty());
+        let behind = self.members.iter().filter(|member| member.catching_up && !is_explained);
         let behind = behind.map(|member| {
             format!("waiting: {} is catching up with the writes that it missed", member.name)
         });

@@ -43,6 +43,7 @@ pub(crate) struct Gossip {
     pub(crate) own_room: Option<Room>,
     /// The partitions that this node served after a rollback, which are published with it too.
     pub(crate) own_at_risk: Vec<PartitionId>,
+    pub(crate) is_restored: bool,
     moved: Moved,
     next_round: Mono,
 }
@@ -54,6 +55,7 @@ impl Gossip {
             own_report: None,
             own_room: None,
             own_at_risk: Vec::new(),
+            is_restored: false,
             moved,
             next_round: now,
         }
@@ -111,6 +113,7 @@ impl Gossip {
         let layout = cx.chain.layout().filter(|layout| layout.supports(Capability::RingReports));
         if let (Some(report), Some(layout)) = (&mut self.own_report, layout) {
             report.room = self.own_room;
+            report.is_restored = self.is_restored;
             report.at_risk.clone_from(&self.own_at_risk);
             self.facts.publish(cx.me, cx.generation, Fact::Ring(report.readable_in(layout)));
         }

@@ -14,6 +14,8 @@ use crate::time::Mono;
 
 /// Time between two looks at the reports of the members, in milliseconds.
 const WATCH_MS: u64 = 500;
+/// Time between two looks at what restored members wait for, in milliseconds.
+const WAIT_LOOK_MS: u64 = 2_000;
 
 /// Why a data directory is known to lack something that its node has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +47,32 @@ impl ForkWatch {
         let rebuilt = layout.roles.keys().copied().filter(has_rebuilt).collect();
         let before = std::mem::replace(&mut self.rebuilt, rebuilt);
         self.rebuilt.iter().any(|node| !before.contains(node))
+    }
+}
+
+/// Decides when to log what restored members wait for. A rebuild begins by resetting its links, so
+/// a wait counts only if two looks in a row have seen it.
+#[derive(Debug, Default)]
+pub(crate) struct WaitLog {
+    seen: Vec<String>,
+    is_logged: bool,
+    next_look: Mono,
+}
+
+impl WaitLog {
+    pub(crate) fn is_due(&self, now: Mono) -> bool {
+        now >= self.next_look
+    }
+
+    pub(crate) fn on_look(&mut self, cx: &mut Context, waits: Vec<String>) {
+        self.next_look = cx.now.mono.plus_ms(WAIT_LOOK_MS);
+        if waits != self.seen {
+            (self.seen, self.is_logged) = (waits, false);
+        } else if !std::mem::replace(&mut self.is_logged, true) {
+            for wait in waits {
+                cx.out.warn(wait);
+            }
+        }
     }
 }
 

@@ -152,7 +152,7 @@ pub struct Status {
     pub change: Option<ChangeStatus>,
     /// Changes that have not begun, such as "n4 joins".
     pub queued: Vec<String>,
-    /// What holds up the running or queued changes, with the way out; empty while they progress.
+    /// What holds up the changes or a restored member, with the way out; empty while they progress.
     pub waits_for: Vec<String>,
     /// The members that probably lack room for the rest of the running change, in words.
     #[serde(default)]
@@ -237,4 +237,7 @@ pub struct MemberStatus {
     /// The partitions that it served from a restored or copied disk before that was found out.
     #[serde(default)]
     pub at_risk: Vec<PartitionId>,
+    /// If it was restored: the names of the unreachable replicas that its rebuild waits for.
+    #[serde(default)]
+    pub restore_waits_for: Vec<String>,
 }

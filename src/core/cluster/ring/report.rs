@@ -35,6 +35,8 @@ pub struct Report {
     pub(super) lagging: BTreeMap<NodeId, Lag>,
     /// The partitions that the member served before it learned of its rollback.
     pub(in crate::cluster) at_risk: Vec<PartitionId>,
+    /// Whether the member rebuilds a restored directory, and so waits for all other replicas.
+    pub(in crate::cluster) is_restored: bool,
 }
 
 /// The state of a member that has missed writes.
@@ -67,6 +69,7 @@ enum ObstacleForm {
     WithRoom(Obstacle, Room),
     WithLagging(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>),
     WithRisk(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>, Vec<PartitionId>),
+    Restored(Obstacle, Option<Room>, BTreeMap<NodeId, Lag>, Vec<PartitionId>),
 }
 
 /// What keeps a member from doing its part in a ring change or in its logs. The first two variants
@@ -164,6 +167,7 @@ impl Report {
         Self {
             lagging,
             at_risk: if has_risks { self.at_risk.clone() } else { Vec::new() },
+            is_restored: self.is_restored && has_risks,
             obstacle: if is_known { self.obstacle } else { Obstacle::None },
             room: self.room.filter(|_| layout.supports(Capability::RoomReports)),
             ..self.clone()
@@ -197,9 +201,11 @@ impl Report {
 
 impl From<Report> for ReportForm {
     fn from(report: Report) -> Self {
-        let Report { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk } =
-            report;
+        let Report {
+            epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk, ..
+        } = report;
         let obstacle = match (obstacle, room) {
+            _ if report.is_restored => ObstacleForm::Restored(obstacle, room, lagging, at_risk),
             _ if !at_risk.is_empty() => ObstacleForm::WithRisk(obstacle, room, lagging, at_risk),
             _ if !lagging.is_empty() => ObstacleForm::WithLagging(obstacle, room, lagging),
             (_, Some(room)) => ObstacleForm::WithRoom(obstacle, room),
@@ -216,8 +222,10 @@ impl From<Report> for ReportForm {
 impl From<ReportForm> for Report {
     fn from(ReportForm { epoch, pending, obstacle, leftover, rebuilding }: ReportForm) -> Self {
         let (mut lagging, mut at_risk) = (BTreeMap::new(), Vec::new());
+        let is_restored = matches!(obstacle, ObstacleForm::Restored(..));
         let (obstacle, room) = match obstacle {
-            ObstacleForm::WithRisk(obstacle, room, members, partitions) => {
+            ObstacleForm::WithRisk(obstacle, room, members, partitions)
+            | ObstacleForm::Restored(obstacle, room, members, partitions) => {
                 (lagging, at_risk) = (members, partitions);
                 (obstacle, room)
             }
@@ -232,7 +240,7 @@ impl From<ReportForm> for Report {
             ObstacleForm::MemoryFull => (Obstacle::MemoryFull, None),
             ObstacleForm::Behind => (Obstacle::Behind, None),
         };
-        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk }
+        Self { epoch, pending, obstacle, leftover, rebuilding, room, lagging, at_risk, is_restored }
     }
 }
 
@@ -264,6 +272,7 @@ mod tests {
                 room: Some(Room::default()),
                 lagging: [(NodeId([2; 16]), Lag::Repairing)].into(),
                 at_risk: vec![PartitionId(0)],
+                is_restored: true,
             };
             let bytes = postcard::to_extend(&report.readable_in(&layout), Vec::new()).unwrap();
             let read: (u32, u16, bool, u16, Vec<u8>) = postcard::from_bytes(&bytes).unwrap();

@@ -46,7 +46,7 @@ impl RingView<'_> {
             owners: u16::try_from(owners).unwrap_or(u16::MAX),
             change: self.change_status(layout),
             queued: layout.intents(|is_running| !is_running),
-            waits_for: self.waits_for(layout),
+            waits_for: [self.restore_waits(), self.waits_for(layout)].concat(),
             shortages: self.running_shortages(layout),
             members,
             is_settled: is_whole && !self.is_outdated(layout) && !layout.is_changing(),
@@ -81,6 +81,7 @@ impl RingView<'_> {
             "standby"
         };
         let report = self.report_of(node);
+        let awaited = self.awaited_by(layout, node);
         MemberStatus {
             name: role.name.clone(),
             zone: role.zone_in_site().to_owned(),
@@ -92,6 +93,7 @@ impl RingView<'_> {
             is_catching_up: self.is_catching_up(layout, node),
             is_being_repaired: self.is_being_repaired(layout, node),
             at_risk: self.at_risk(node).to_vec(),
+            restore_waits_for: awaited.iter().map(|id| layout.roles[id].name.clone()).collect(),
             leftover: report.map_or(0, |report| report.leftover),
         }
     }
@@ -156,19 +158,36 @@ impl RingView<'_> {
             }
         }
         needed.retain(|&node| !self.cx.is_up(node) && !layout.is_given_up(node));
-        let absent = needed.iter().map(|node| {
-            let name = &layout.roles[node].name;
-            let command = match self.dead_site_of(layout, *node) {
-                Some(site) => format!("remove-site {site} --force` if its site"),
-                None => format!("remove {name}` if it"),
-            };
-            format!(
-                "{name} cannot be reached; start it, or run `peerage cluster {command} is gone for \
-                 good"
-            )
+        let absent = needed.iter().map(|&node| {
+            format!("{} cannot be reached; {}", layout.roles[&node].name, self.remedy(layout, node))
         });
         involved.retain(|&node| self.cx.is_up(node));
         absent.chain(involved.iter().filter_map(|&node| self.obstacle_of(layout, node))).collect()
+    }
+
+    /// One line for each replica that a restored member waits for.
+    pub(in crate::cluster) fn restore_waits(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let Some(layout) = self.cx.chain.layout() else { return lines };
+        for (&node, role) in &layout.roles {
+            for other in self.awaited_by(layout, node) {
+                let (awaited, remedy) = (&layout.roles[&other].name, self.remedy(layout, other));
+                lines.push(format!(
+                    "{} was restored and waits for {awaited}, which cannot be reached; {remedy}",
+                    role.name
+                ));
+            }
+        }
+        lines
+    }
+
+    /// What an operator can do about a member that cannot be reached.
+    fn remedy(&self, layout: &Layout, node: NodeId) -> String {
+        let command = match self.dead_site_of(layout, node) {
+            Some(site) => format!("remove-site {site} --force` if its site"),
+            None => format!("remove {}` if it", layout.roles[&node].name),
+        };
+        format!("start it, or run `peerage cluster {command} is gone for good")
     }
 
     /// The name of a member's site, if no member of that site can be reached.

@@ -46,6 +46,23 @@ impl<'a> RingView<'a> {
         self.report_of(node).map(|report| &report.at_risk[..]).unwrap_or_default()
     }
 
+    /// The unreachable replicas without which a restored member cannot finish its rebuild.
+    pub(super) fn awaited_by(&self, layout: &Layout, node: NodeId) -> Vec<NodeId> {
+        let is_own = node == self.cx.me && self.rollback.restored().is_some();
+        let waits = |report: &&Report| {
+            (is_own || report.is_restored) && self.cx.is_up(node) && !self.is_starting
+        };
+        let Some(report) = self.report_of(node).filter(waits) else { return Vec::new() };
+        let is_awaited = |&other: &NodeId| {
+            !self.cx.is_up(other)
+                && !layout.is_given_up(other)
+                && layout
+                    .partition_ids()
+                    .any(|id| report.is_rebuilding(id) && layout.holds(other, id))
+        };
+        layout.roles.keys().copied().filter(is_awaited).collect()
+    }
+
     /// Whether the voters that answer are a majority only with some that may have lost their votes.
     pub(super) fn may_lack_votes(&self, layout: &Layout) -> bool {
         let has_vote = |&&node: &&NodeId| {

@@ -3,8 +3,9 @@
 use super::membership::bootstrapped;
 use super::ring::{refusal_of, report, run, status};
 use super::world::{World, settings};
-use crate::cluster::ring::Command;
+use crate::cluster::ring::{Command, ShardReport};
 use crate::cluster::{Phase, Restored, RollbackStatus};
+use crate::hash::PartitionId;
 
 fn is_rebuilding(world: &World, node: usize) -> bool {
     matches!(world.view(node).recall, RollbackStatus::Lost { .. })
@@ -374,6 +375,25 @@ fn a_restored_node_helps_to_force_out_the_replica_that_it_waits_for() {
     run(&mut world, 1, Command::ForceRemove(vec![String::from("n2")])).unwrap();
     world.run_ms(1_000);
     assert_eq!(world.layout(0).unwrap().roles.len(), 2);
+}
+
+#[test]
+fn every_member_says_whom_a_restored_node_waits_for() {
+    let mut world = bootstrapped(3);
+    world.kill(2);
+    restart_as_restored(&mut world, 1);
+    world.run_ms(5_000);
+    let (epoch, rebuilding) = (world.layout(1).unwrap().ring_epoch(), vec![PartitionId(0)]);
+    let report = ShardReport { epoch, rebuilding, ..ShardReport::default() };
+    world.update(1, |cluster| cluster.on_shard_report(report));
+    world.run_ms(3_000);
+    for node in [0, 1] {
+        let waits = status(&mut world, node).waits_for.concat();
+        assert!(waits.starts_with("n1 was restored and waits for n2"), "{waits}");
+    }
+    world.start(2);
+    world.run_ms(5_000);
+    assert!(status(&mut world, 0).waits_for.is_empty());
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn storage_notes(facts: &Facts<'_>) -> Vec<String> {
     let figure = |name: &str| figures.get(name).copied().unwrap_or(0);
     let mut notes = Vec::new();
     for (condition, clause) in ailments(facts.view, facts.gauges) {
-        notes.push(format!("{clause}; {}", condition.advice()));
+        notes.push(format!("{clause}; {}", condition.advice(facts.view)));
     }
     let fill = figure("memory_fill_percent");
     if fill >= MEMORY_WARNING_PERCENT && figure("memory_full") == 0 {

@@ -32,6 +32,7 @@
 //!   up.
 //! * in `members`: `site`, `zone`, `ring`, `voter`, `rebuilding`, `catching_up`: whether it lacks
 //!   missed writes or a vote in some log, and `leftover`: partitions that it has yet to delete.
+//!   `restore_waits_for` names the unreachable replicas that a restored member needs.
 
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
@@ -254,6 +255,7 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
                 "catching_up": member.is_catching_up || member.is_being_repaired,
                 "leftover": member.leftover,
                 "partitions_at_risk": member.at_risk,
+                "restore_waits_for": member.restore_waits_for,
             });
             extend(shown, more);
         }

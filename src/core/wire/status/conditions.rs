@@ -1,5 +1,6 @@
 //! The conditions that a node reports to operators and to its peers, and the words for them.
 
+use crate::cluster::View;
 use crate::shard::{ReplicaCondition, ShardStatus};
 
 /// One reason why a node that is up fails or delays requests.
@@ -62,13 +63,17 @@ impl Condition {
     }
 
     /// What an operator can do.
-    pub fn advice(self) -> &'static str {
+    pub fn advice(self, view: &View) -> &'static str {
         match self {
             Self::DiskFull => "free some disk space or delete keys",
             Self::OutOfMemory => "delete keys, give them a TTL, or raise memory_bytes",
             Self::DiskStalled | Self::DiskSlow => "check the disk",
             Self::ShardStuck | Self::DataOutdated => "restart the node",
             Self::ClockWrong => "correct the clock",
+            // A replica that was restored, or is behind, may need an absent one before it can vote.
+            Self::LogStalled if view.members.values().any(|member| !member.reachable) => {
+                "start or remove the nodes that cannot be reached"
+            }
             Self::LogStalled => "check the disks of the replicas, and the links between them",
         }
     }

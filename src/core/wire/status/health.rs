@@ -41,7 +41,8 @@ impl Readiness {
             return Self::failing(failure, None, None);
         };
         let absent = absent_members(view);
-        let worst = ailments(view, gauges).next().map(|(_, sentence)| sentence);
+        let worst = ring.and_then(waiting_restore);
+        let worst = worst.or_else(|| ailments(view, gauges).next().map(|(_, sentence)| sentence));
         let worst = worst.or_else(|| slow_clock(view, gauges)).or_else(|| late_rollback(ring?));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
             return Self::failing(failure, absent, worst);
@@ -164,6 +165,12 @@ pub(in crate::wire) fn ailments(
     })
 }
 
+fn waiting_restore(ring: &Status) -> Option<String> {
+    let member = ring.members.iter().find(|member| !member.restore_waits_for.is_empty())?;
+    let awaited = member.restore_waits_for.join(" and ");
+    Some(format!("node {} was restored and waits for {awaited}", member.name))
+}
+
 fn late_rollback(ring: &Status) -> Option<String> {
     let member = ring.members.iter().find(|member| !member.at_risk.is_empty())?;
     Some(format!("a rollback of node {} was found too late", member.name))
@@ -206,6 +213,7 @@ mod tests {
 
     use super::*;
     use crate::causality::Actor;
+    use crate::cluster::ring::MemberStatus;
     use crate::cluster::{ClusterId, Health, Member, Recall, Role};
     use crate::hash::PartitionId;
     use crate::wire::{Conditions, GaugesExt};
@@ -281,6 +289,19 @@ mod tests {
     fn one_stalled_disk_is_not_said_to_fail_every_write() {
         let summary = judge(&[(1, Condition::DiskStalled)], None).summary;
         assert!(summary.contains("on node n1, so writes may time out there"), "{summary}");
+    }
+
+    #[test]
+    fn a_waiting_restore_is_named_instead_of_the_log_that_it_stalls() {
+        let (name, restore_waits_for) = (String::from("n2"), vec![String::from("n3")]);
+        let members = vec![MemberStatus { name, restore_waits_for, ..MemberStatus::default() }];
+        let ring = Status { members, ..Status::default() };
+        let summary = judge(&[(1, Condition::LogStalled)], Some(&ring)).summary;
+        assert!(summary.ends_with("node n2 was restored and waits for n3."), "{summary}");
+        let mut view = view_of(3);
+        assert!(Condition::LogStalled.advice(&view).contains("disks"));
+        view.members.get_mut(&node(3)).unwrap().reachable = false;
+        assert!(Condition::LogStalled.advice(&view).starts_with("start or remove"));
     }
 
     #[test]
