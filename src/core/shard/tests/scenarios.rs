@@ -239,6 +239,17 @@ fn where_corruption_leaves_too_few_answers_the_reply_says_so() {
 }
 
 #[test]
+fn a_corrupt_record_is_not_blamed_for_the_silence_of_a_majority() {
+    let mut world = three_nodes();
+    let key = Key::plain("k");
+    world.call(0, put(&key, "v", WriteContext::Known));
+    world.run();
+    world.table(0, &key).damage(&key);
+    world.withheld = Some(Vec::new());
+    assert_eq!(fault(world.call(0, get(&key))).code(), "unavailable");
+}
+
+#[test]
 fn a_new_write_does_not_count_as_the_repair_of_a_corrupt_record() {
     let mut world = three_nodes();
     let key = Key::plain("k");
