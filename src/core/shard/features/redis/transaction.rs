@@ -437,7 +437,7 @@ impl TransactionOp {
         script: Transaction,
     ) -> Next<Self> {
         if !script.keys.is_empty() {
-            self.span(cx, script, Vec::new());
+            self.span(cx, redis, script, Vec::new());
             return Some(self);
         }
         self.deadline = self.deadline.for_next_round(&self.request, cx.now.mono, 0);
@@ -493,7 +493,7 @@ impl TransactionOp {
             self.stage = Stage::Preparing(preparation);
             return Some(self);
         }
-        match self.run_here(cx, preparation) {
+        match self.run_here(cx, redis, preparation) {
             Ok(None) => Some(self),
             Ok(Some(result)) => self.publish(cx, redis, result),
             Err(fault) => self.fail(cx, redis, fault),
@@ -505,6 +505,7 @@ impl TransactionOp {
     fn run_here(
         &mut self,
         cx: &mut Context<'_>,
+        redis: &mut Redis,
         Preparation { transaction, reads, .. }: Preparation,
     ) -> Result<Option<Evaluated>, Fault> {
         let layout = cx.view.layout().expect("the transaction began with a layout");
@@ -523,7 +524,7 @@ impl TransactionOp {
         cx.turn_budget.spend(cx.now.mono, keyspace.steps());
         let value = match value {
             Ok(value) => value,
-            Err(stop) => return self.on_stop(cx, transaction, stop).map(|()| None),
+            Err(stop) => return self.on_stop(cx, redis, transaction, stop).map(|()| None),
         };
         let result = Evaluated { published: keyspace.take_published(), ..Evaluated::of(value) };
         let (mut items, mut deletions) = (Vec::new(), Vec::new());
@@ -560,6 +561,7 @@ impl TransactionOp {
     fn on_stop(
         &mut self,
         cx: &mut Context<'_>,
+        redis: &mut Redis,
         mut transaction: Transaction,
         stop: Stop,
     ) -> Result<(), Fault> {
@@ -588,7 +590,7 @@ impl TransactionOp {
             }
             Stop::Missing(keys) if transaction.listing.is_some() => {
                 transaction.keys.push(keys[0].clone());
-                self.span(cx, transaction, keys);
+                self.span(cx, redis, transaction, keys);
                 Ok(())
             }
             Stop::Missing(keys) => {
