@@ -161,12 +161,16 @@ def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[l
         yield nodes
 
 
+def callgrind(directory: Path, left_out: Sequence[str]) -> list[str]:
+    """The command that profiles a node, without the functions that match `left_out`."""
+    words = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
+    words += ["--quiet", f"--callgrind-out-file={directory}/%p"]
+    return [*words, *(f"--toggle-collect={name}" for name in left_out), "--collect-atstart=yes"]
+
+
 @contextmanager
 def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[list[Node]]:
-    callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
-    callgrind += ["--quiet", f"--callgrind-out-file={directory}/%p"]
-    callgrind += [*(f"--toggle-collect={it}" for it in PERIODIC), "--collect-atstart=yes"]
-    with cluster(binary, setup, callgrind) as nodes:
+    with cluster(binary, setup, callgrind(directory, PERIODIC)) as nodes:
         # Under Valgrind, ordinary commands would enter the slow log. Early releases have none.
         with suppress(ErrorReply), nodes[0].connect() as connection:
             connection.call("CONFIG", "SET", "slowlog-log-slower-than", str(10**8))
