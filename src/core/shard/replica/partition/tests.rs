@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::api::collection::paged::Head;
 use crate::api::{Attempt, Expiry, RequestId};
 use crate::causality::{NodeId, NodeTag, Overwrite};
 use crate::shard::replica::WriteIdentity;
@@ -159,6 +160,20 @@ fn a_removal_by_a_known_write_gets_a_dot_for_anti_entropy() {
     let record = replica.absorb(Some(held), replicated(late.clone()), false).expect("news");
     assert_eq!((&record.removed[..], record.dots.len()), (&dots[..1], 1));
     assert!(replica.absorb(Some(record.object), replicated(late), false).is_none());
+}
+
+/// Otherwise its pages stay until a slow sweep finds them, while eviction counts them as freed.
+#[test]
+fn a_head_that_a_marker_deletes_is_reported_to_the_collector() {
+    let dot = Dot { actor: Actor::of_log(1), seq: 1 };
+    let head = Entry { tag: 1, rid: 7, ..Entry::register(dot, Hlc(1), Head::default().encode()) };
+    let mut held = Object::default();
+    held.ctx.add_retry_marker(head.name().unwrap());
+    held.entries.push(head);
+    let mut leader = ready(7);
+    let deleted = leader.mint(held, Write { value: None, ..write("", Expiry::Never) }, 0);
+    assert!(stored(&deleted).entries.is_empty());
+    assert_eq!(leader.dropped.0.len(), 1);
 }
 
 fn ready(tag: u32) -> Partition {

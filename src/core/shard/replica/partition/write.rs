@@ -386,9 +386,9 @@ impl Partition {
         if (deletes_unseen || expiry_ms != 0 && !keeps_losers) && !is_repeated {
             self.outlast_open_rounds(key.token, &mut held, &seen, entry.is_none());
         }
+        self.dropped.note(&key, &held.entries, &[]);
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
-        self.dropped.note(&key, &held.entries, &[]);
         let (held, known, mut gone) = take_seen(held, &seen);
         let (held, dropped) = if keeps_losers {
             (held, Vec::new())
