@@ -40,9 +40,11 @@ use crate::store::{
 };
 use crate::time::{ClockCheck, ClockRange, Mono, Now, earliest};
 
-/// The records that a shard's background jobs process per turn: about half a millisecond, so that a
-/// long job does not delay requests.
-const TURN_UNITS: u32 = 512;
+/// The records that a shard's background jobs process in a turn with few inputs: about half a
+/// millisecond, so that a light client hardly waits.
+const TURN_UNITS_MIN: u32 = 128;
+/// Each input adds a record up to this many, so that the jobs also finish under heavy load.
+const TURN_UNITS_MAX: u32 = 512;
 /// The longest that a batch waits for the next one, in milliseconds.
 const BATCH_DELAY_MS: u64 = 20;
 
@@ -405,6 +407,7 @@ impl Worker {
     /// Steps inputs early, without taking the batch. A full turn must follow to hand the puts to
     /// the WAL.
     pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
+        let load = u32::try_from(inputs.len()).unwrap_or(u32::MAX);
         if inputs.len() >= FORESEEN_MIN {
             let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
             for keys in keys.chunks(AT_ONCE) {
@@ -434,7 +437,8 @@ impl Worker {
             }
         }
         if self.shard.has_work() {
-            self.shard.work(now, &mut self.store, &mut self.output, TURN_UNITS);
+            let units = TURN_UNITS_MIN.saturating_add(load).min(TURN_UNITS_MAX);
+            self.shard.work(now, &mut self.store, &mut self.output, units);
         }
         if self.shard.is_tracking() {
             self.shard.run_tracking(now, &mut self.store, &mut self.output);

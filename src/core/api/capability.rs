@@ -191,6 +191,8 @@ pub enum Capability {
     UnreadPrepares,
     /// A member reports which replicas lack writes from an outage.
     LaggingReplicas,
+    /// A key comparison lists only the dots of the keys on which the replicas probably agree.
+    AbridgedListings,
     /// A member reports the partitions that it served before it learned of its rollback.
     RollbackReports,
     /// A voter that has lost its promises answers a ballot that needs every acceptor.
@@ -292,6 +294,7 @@ impl Capability {
             | Self::PortAdvertisements => 5,
             Self::AvailableBuckets
             | Self::LaggingReplicas
+            | Self::AbridgedListings
             | Self::ScriptTraces
             | Self::GroupResults
             | Self::UnreadPrepares

@@ -198,6 +198,7 @@ pub enum RingMessage {
     },
     Survey(Box<crate::shard::SurveyMessage>),
     Tracking(Box<crate::shard::TrackingMessage>),
+    Listing(Box<crate::shard::ListingMessage>),
 }
 
 impl Message {
@@ -332,6 +333,7 @@ impl From<Own> for Message {
             Own::Confirm(message) => Self::Ring(RingMessage::Confirm(message)),
             Own::Chunks(request) => Self::Ring(RingMessage::Chunks(request)),
             Own::Content(message) => Self::Ring(RingMessage::Content(message)),
+            Own::Listing(message) => Self::Ring(RingMessage::Listing(message)),
             Own::Survey(message) => Self::Ring(RingMessage::Survey(message)),
             Own::Tracking(message) => Self::Ring(RingMessage::Tracking(message)),
             Own::Relay(relay) => Self::Ring(RingMessage::Relay(relay)),
@@ -398,6 +400,7 @@ impl From<RingMessage> for Own {
             RingMessage::Confirm(message) => Self::Confirm(message),
             RingMessage::Chunks(request) => Self::Chunks(request),
             RingMessage::Content(message) => Self::Content(message),
+            RingMessage::Listing(message) => Self::Listing(message),
             RingMessage::Survey(message) => Self::Survey(message),
             RingMessage::Tracking(message) => Self::Tracking(message),
             RingMessage::Relay(relay) => Self::Relay(relay),

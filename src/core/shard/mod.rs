@@ -44,6 +44,7 @@ pub(crate) use protocol::consensus::{
 pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
+pub use protocol::listing::ListingMessage;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::survey::SurveyMessage;
 pub use protocol::tracking::TrackingMessage;

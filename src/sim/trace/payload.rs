@@ -290,6 +290,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
                 load(&item.key, &item.object);
             }
         }
+        Message::Listing(list) => list.items().iter().for_each(|(key, object)| load(key, object)),
         Message::PageReply { items, .. } => {
             for (key, object) in items {
                 load(key, object);
@@ -394,6 +395,7 @@ fn name_of(message: &Message) -> (&'static str, Option<CallId>, bool) {
         Message::Chunks(_) => ("read chunks", None, false),
         Message::Content(_) => ("compare contents", None, false),
         Message::Confirm(_) => ("shared read", None, false),
+        Message::Listing(_) => ("listing", None, false),
         Message::Survey(_) => ("survey", None, false),
         Message::Tracking(_) => ("tracking", None, false),
         Message::CompareKeys { .. } => ("compare keys", None, false),

@@ -86,6 +86,20 @@ pub(crate) fn fetch_outline(
     }
 }
 
+/// Starts to [load](Table::load) the records at these tokens. If any is cold, returns a token under
+/// which the caller may park an input that will find them in memory.
+pub(crate) fn fetch_batch(
+    table: &mut dyn Table,
+    queues: &mut WaitQueues,
+    tokens: &[Token],
+) -> Option<Token> {
+    let mut entries = Vec::with_capacity(tokens.len());
+    for &token in tokens {
+        table.page(token, token, 1, &mut entries);
+    }
+    table.load(&entries, true).1.inspect(|&token| queues.parked.await_record(token))
+}
+
 impl Loader {
     /// [`Table::get`] for a reader that is to be resumed if the record is cold.
     pub(crate) fn get(

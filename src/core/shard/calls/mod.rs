@@ -1,5 +1,6 @@
 //! Layer 4: the context of a step, and the ways to wait for replicas, the disk and timers.
 
+pub(crate) mod abridger;
 pub(crate) mod available;
 pub(crate) mod collector;
 pub(crate) mod context;

@@ -288,6 +288,7 @@ pub(crate) fn refuse_message(cx: &mut Context<'_>, from: NodeId, message: &Messa
             Message::ReadReply { call, answer: ReadAnswer::Refused(why), witness: None }
         }
         Message::Page { call, .. } => no_page(call),
+        Message::Listing(ref ask) if ask.answered_call().is_none() => no_page(ask.call),
         Message::Chunks(ref request) => no_page(request.call),
         Message::Count { call, .. } => Message::CountReply { call, count: None, events: 0 },
         Message::Outcome { call, .. } => {

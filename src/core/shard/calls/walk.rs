@@ -3,6 +3,7 @@
 //! A walk is no snapshot. Each record is current in the step that returns it, so it can be filled
 //! with the partition's clock of that step. The records of one token are returned together.
 
+use super::abridger::Abridger;
 use super::context::Context;
 use super::loader::Reader;
 use crate::hash::{BucketId, Key, Token};
@@ -21,6 +22,8 @@ pub(crate) struct Walk {
     batch_records: usize,
     loading: Option<Loading>,
     depends_on: Seq,
+    /// Takes the keys that need not be read.
+    pub(crate) abridger: Option<Abridger>,
 }
 
 /// What a walk reads from the disk.
@@ -48,6 +51,7 @@ impl Walk {
             batch_records: BATCH_RECORDS_MIN,
             loading: None,
             depends_on: Seq(0),
+            abridger: None,
         }
     }
 
@@ -81,6 +85,9 @@ impl Walk {
             return 0;
         }
         let examined = self.advance(cx.table, max, wanted, out);
+        if let Some(abridger) = &mut self.abridger {
+            abridger.end_before(self.position);
+        }
         if let Some(token) = self.awaited() {
             cx.loader.wait(reader, token);
         }
@@ -113,6 +120,9 @@ impl Walk {
         let mut entries = listed.clone();
         if let Some(bucket) = self.selection.bucket {
             entries.retain(|entry| !table.is_outside(entry, bucket));
+        }
+        if let Some(abridger) = &mut self.abridger {
+            entries.retain(|entry| !abridger.take_entry(table, entry));
         }
         if loaded.is_none() {
             self.batch_records = BATCH_RECORDS_MAX.min(2 * self.batch_records);

@@ -302,6 +302,7 @@ impl Features {
                 }
             }
             Message::Chunks(request) => serving::on_request(cx, from, request),
+            Message::Listing(message) => self.pages.begin_listing(cx, from, *message),
             Message::Content(message) => compare::on_request(cx, from, &message),
             Message::Survey(survey) => {
                 serve::survey::on_request(cx, &self.anti_entropy, from, &survey);
@@ -391,7 +392,7 @@ impl Features {
             Reader::Eviction => self.evictor.on_fetched(cx, &self.consensus, token),
             Reader::HintRecovery => self.hints.resume_recovery(cx, token),
             Reader::HintHandoff => self.hints.resume_handoffs(cx, token),
-            Reader::RingPurge => self.ring.on_fetched(cx, token),
+            Reader::RingPurge => self.ring.on_fetched(cx),
             Reader::SearchTexts => {
                 observers.with(cx, |cx, observers| {
                     search::texts::on_fetched(cx, &mut observers.feed, token);
@@ -567,6 +568,8 @@ fn answered_call(message: &Message) -> Option<CallId> {
         changes.answered_call()
     } else if let Message::Content(content) = message {
         content.answered_call()
+    } else if let Message::Listing(listing) = message {
+        listing.answered_call()
     } else if let Message::Survey(survey) = message {
         survey.answered_call()
     } else {

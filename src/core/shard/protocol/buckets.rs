@@ -34,6 +34,9 @@ pub const UNDO_BUCKET: BucketId = BucketId(u32::MAX - 20);
 
 /// The bucket of ledgers and large intents. It is replicated, and no client can name it.
 pub const LEDGER_BUCKET: BucketId = BucketId(u32::MAX - 23);
+/// The buckets whose records belong to one node, and are never compared with other replicas.
+pub(crate) const LOCAL_BUCKETS: [BucketId; 4] =
+    [REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET, UNDO_BUCKET];
 
 /// Spreads keys over the tokens of a partition, except its first token.
 pub(crate) fn spread((first, last): (Token, Token), key: Key) -> Key {

@@ -8,6 +8,7 @@ use super::changes::ChangesMessage;
 use super::confirm::Confirmation;
 use super::consensus::Envelope;
 use super::content_check::ContentMessage;
+use super::listing::ListingMessage;
 pub use super::relay::{Payload, Relay};
 pub use super::ring::{Requests, RequestsPage, RingMessage};
 use super::search::SearchMessage;
@@ -329,6 +330,8 @@ pub enum Message {
     Content(Box<ContentMessage>),
     /// A question about many partitions, or its answer. Sent from feature level 5 on.
     Survey(Box<SurveyMessage>),
+    /// The request for an abridged listing, or its answer. Sent from feature level 6 on.
+    Listing(Box<ListingMessage>),
     /// Client tracking.
     Tracking(Box<TrackingMessage>),
     /// Any other message, with the ring epoch of the shard that sent it.
@@ -627,6 +630,7 @@ impl Message {
             Self::Changes(message) => message.route(),
             Self::Confirm(message) => message.route(),
             Self::Content(message) => message.route(),
+            Self::Listing(message) => message.route(),
             Self::Survey(message) => message.route(),
             Self::Tracking(message) => message.route(),
             Self::Chunks(request) => Route::Partition(request.partition),

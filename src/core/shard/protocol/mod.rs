@@ -10,6 +10,7 @@ pub(crate) mod copies;
 pub(crate) mod faults;
 mod io;
 pub(crate) mod ledger;
+pub(crate) mod listing;
 pub mod message;
 pub(crate) mod relay;
 pub(crate) mod ring;

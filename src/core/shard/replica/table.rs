@@ -28,6 +28,12 @@ pub trait Table {
         self.plain_event(key)
     }
 
+    /// Like `sole_event` for an entry from `page`, with its key's fingerprint. Returns `None` if the
+    /// key may belong to one of the `excluded` buckets.
+    fn sole_version(&self, _entry: &IndexEntry, _excluded: &[BucketId]) -> Option<(u64, Dot)> {
+        None
+    }
+
     /// Stores the records atomically, even across a crash. They are readable at once.
     fn put(&mut self, batch: Batch) -> Seq;
 

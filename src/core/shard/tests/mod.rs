@@ -3,6 +3,7 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test names what it is about, and no more")]
 
 mod buckets;
+mod bulk_repair;
 mod collector;
 mod content_check;
 mod cost;

@@ -134,10 +134,10 @@ fn writes_missing_from_the_dot_log_are_found_by_comparing_keys() {
 }
 
 #[test]
-fn a_key_comparison_reads_each_differing_key_once() {
+fn a_key_comparison_reads_each_deleted_key_once() {
     let keys = keys(40);
     let mut world = world_in_which_a_node_missed(&keys, |world, key| {
-        world.call(0, put(key, "new", WriteContext::Known));
+        world.call(0, delete(key));
     });
     world.sent.clear();
     restart_all(&mut world);

@@ -826,6 +826,10 @@ impl Table for Store {
         self.index.event(entry)
     }
 
+    fn sole_version(&self, entry: &IndexEntry, excluded: &[BucketId]) -> Option<(u64, Dot)> {
+        self.index.sole_version(entry, excluded)
+    }
+
     fn put(&mut self, batch: Batch) -> Seq {
         assert!(!batch.records.is_empty(), "a batch holds a record");
         let seq = self.begin_put(batch.group);

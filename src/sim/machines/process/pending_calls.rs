@@ -97,6 +97,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Listing(_)
             | Message::Tracking(_)
             | Message::Broadcast { .. }
             | Message::Chunks(_)
@@ -201,6 +202,7 @@ impl PendingCalls {
             | Message::Confirm(_)
             | Message::Content(_)
             | Message::Survey(_)
+            | Message::Listing(_)
             | Message::Tracking(_)
             | Message::Broadcast { .. }
             | Message::Chunks(_)

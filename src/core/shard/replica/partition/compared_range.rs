@@ -25,8 +25,8 @@ pub(crate) struct Comparison {
     is_done: bool,
     /// Keys written since the current range was listed.
     touched: BTreeSet<Key>,
-    /// Keys that the comparison itself is about to write.
-    copied: BTreeSet<Key>,
+    /// The tokens and fingerprints of the keys that the comparison itself is about to write.
+    copied: BTreeSet<(Token, u64)>,
 }
 
 impl Comparison {
@@ -45,7 +45,7 @@ impl Comparison {
 
     /// Records a write to a key.
     pub(crate) fn touch(&mut self, key: &Key, cause: Cause) {
-        let is_own = cause == Cause::Comparison && self.copied.remove(key);
+        let is_own = cause == Cause::Comparison && self.copied.remove(&(key.token, key.mark));
         if !is_own && !self.is_merged(key.token) {
             self.touched.insert(key.clone());
         }
@@ -59,7 +59,7 @@ impl Comparison {
 
     /// The comparison is about to write this key with everything that the others know of it.
     pub(crate) fn expect_copy(&mut self, key: &Key) {
-        self.copied.insert(key.clone());
+        self.copied.insert((key.token, key.mark));
     }
 
     /// Marks everything below `from` as merged. Returns the keys in that range that were written

@@ -8,6 +8,10 @@
 //! intersect every majority (rule R5), or from all replicas: if several lost data, the union of
 //! what they still hold is all that can be known.
 //!
+//! One replica, the source, adds the values that are missing here to its listing, so they need no
+//! read of their own. Each key's name is needed only once: in a rebuild the source gives the names,
+//! and otherwise this replica does. The other listings are abridged (`protocol/listing.rs`).
+//!
 //! For a corrupt record, often only the token is known. Then only that token is compared, against
 //! all other replicas, and only keys are adopted, not clocks.
 //!
@@ -20,8 +24,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use super::listing::{List, lost_removals};
-use super::push::MESSAGE_BYTES;
+use super::listing::{List, lost_removals, with_unnamed_keys};
+use super::push::{KEYS_MAX, MESSAGE_BYTES};
 use super::{AntiEntropy, FinishedComparison};
 use crate::api::convergent::chunks::{CHUNK_BUCKET, chunk_owner};
 use crate::api::{Capability, Cause, Scan};
@@ -32,6 +36,7 @@ use crate::limits::WRITE_TIMEOUT_MS;
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Responder};
+use crate::shard::protocol::listing::{AbridgedKey, Body, Listing};
 use crate::shard::protocol::message::listed_bytes;
 use crate::shard::protocol::{
     ACCEPTOR_BUCKET, Message, Nack, PageOf, ReadAnswer, ReplicaItem, Seq, UNDO_BUCKET,
@@ -47,6 +52,8 @@ const WINDOW: usize = 32;
 const REMOTE_WINDOW: usize = 512;
 /// ... as long as objects like the largest one so far would total at most this many bytes.
 const REMOTE_WINDOW_BYTES: usize = 1024 * 1024;
+/// The keys of a range within one site. A range is merged in one step, during which requests wait.
+const NEAR_RANGE_KEYS: u16 = 256;
 /// Inactivity timeout in milliseconds. A listing may have to be read from a slow disk.
 const TIMEOUT_MS: u32 = 5 * WRITE_TIMEOUT_MS;
 /// Request indexes per request group: one for each holder, including this one.
@@ -107,10 +114,14 @@ pub(crate) struct KeyCompareOp {
     /// Whether the first of the other replicas lists its values too, because many keys of the last
     /// range were missing here. They are then written without a read of their own.
     is_bulk: bool,
-    /// The keys that the other replicas list at most in a range.
+    /// Whether this replica has a clock, so that the source can list just the values that it lacks.
+    is_delta: bool,
+    /// The most keys in a range.
+    range_keys: u16,
+    /// The most keys in a listing without values.
     limit: u16,
-    /// The keys that are being written straight from a listing, and their request group.
-    copying: Option<(usize, Vec<Key>)>,
+    /// The keys that are being written straight from a listing, by request group.
+    copying: BTreeMap<usize, Vec<Key>>,
     /// When the rate limit allows the next range.
     resume: Option<Mono>,
     /// The join of the other replicas' clocks when the first range was listed.
@@ -118,13 +129,6 @@ pub(crate) struct KeyCompareOp {
     /// The dots of the keys found on this replica.
     held: PartitionClock,
     deadline: Mono,
-}
-
-/// A replica's response to a listing request.
-pub(super) struct ListedPage {
-    pub(super) items: Vec<(Key, Object)>,
-    pub(super) known: PartitionClock,
-    pub(super) next: Option<Token>,
 }
 
 /// A differing key that is being merged.
@@ -165,16 +169,21 @@ impl Operation for KeyCompareOp {
     ) -> Next<Self> {
         match event {
             Event::Answer(by, Message::PageReply { items, known, next, refusal, .. }) => {
-                let page = refusal.map_or(Ok(ListedPage { items, known, next }), Err);
-                self.on_page(cx, anti_entropy, by, page)
+                let listing = Listing { items, abridged: Vec::new(), known, next };
+                let has_values = self.is_bulk;
+                self.on_page(cx, anti_entropy, by, refusal.map_or(Ok(listing), Err), has_values)
             }
+            Event::Answer(by, Message::Listing(message)) => match message.body {
+                Body::Answer(listing) => self.on_page(cx, anti_entropy, by, Ok(listing), true),
+                Body::Ask { .. } => Some(self),
+            },
             Event::Answer(by, Message::ReadReply { answer, .. }) => {
                 self.on_read(cx, anti_entropy, by.request_index, answer)
             }
             Event::Answer(by, Message::ReplicateAck { refusal, .. }) if cx.view.is_me(by.from) => {
                 self.on_ack(cx, anti_entropy, by.request_index, refusal)
             }
-            Event::Timer if self.resume.is_some() => Some(Box::new(self.list(cx, anti_entropy))),
+            Event::Timer if self.resume.is_some() => Some(Box::new(self.list(cx))),
             Event::ViewChange if self.replicas.iter().all(|&node| cx.view.reaches(node)) => {
                 Some(self)
             }
@@ -204,6 +213,9 @@ impl KeyCompareOp {
         let is_transfer = matches!(scope, Scope::Transfer);
         let is_lost = cx.partitions.owned(partition).is_some_and(Partition::is_rebuilding);
         let is_bulk = is_transfer && is_lost && layout.supports(Capability::BulkTransfers);
+        let is_far = others.iter().any(|&node| !cx.view.is_near(node));
+        let range_keys =
+            anti_entropy.config.range_keys.min(if is_far { u16::MAX } else { NEAR_RANGE_KEYS });
         let comparing = Self {
             id: cx.operations.open(),
             partition,
@@ -215,22 +227,25 @@ impl KeyCompareOp {
             is_transfer,
             may_be_bulk: is_bulk,
             is_bulk,
-            limit: anti_entropy.config.range_keys,
+            is_delta: only.is_none() && !is_lost && layout.supports(Capability::AbridgedListings),
+            range_keys,
+            limit: range_keys,
             deadline: cx.now.mono,
             ..Self::default()
         };
         anti_entropy.comparing.insert(partition);
-        let comparing = comparing.list(cx, anti_entropy);
+        let comparing = comparing.list(cx);
         cx.wait(comparing.id, Some(Box::new(comparing)));
     }
 
-    /// Records a replica's listing of the current range.
+    /// Records a replica's listing of the current range. `has_values` applies only to the source.
     fn on_page(
         mut self: Box<Self>,
         cx: &mut Context<'_>,
         anti_entropy: &mut AntiEntropy,
         by: Responder,
-        page: Result<ListedPage, Nack>,
+        page: Result<Listing, Nack>,
+        has_values: bool,
     ) -> Next<Self> {
         let (group, Responder { request_index, from }) = by.in_group(REQUESTS_PER_GROUP);
         let is_awaited =
@@ -242,9 +257,8 @@ impl KeyCompareOp {
             // That replica is rebuilding too, and will announce when it has finished.
             cx.repairs.refused.insert(self.partition);
         }
-        let Ok(ListedPage { items, known, next }) = page else {
-            return self.give_up(cx, anti_entropy);
-        };
+        let Ok(listing) = page else { return self.give_up(cx, anti_entropy) };
+        let Listing { items, abridged, known, .. } = &listing;
         self.progress(cx);
         if request_index > 0 && !self.has_begun && self.only.is_none() {
             let owned = cx.partitions.owned_mut(self.partition);
@@ -252,14 +266,15 @@ impl KeyCompareOp {
                 return self.give_up(cx, anti_entropy);
             };
             comparison.learn(&known.bases());
-            self.known.join(&known);
+            self.known.join(known);
             // A replica with an empty clock has no record that could be corrupt.
             if known.is_empty() {
                 self.rebuilding.insert(request_index);
             }
         }
         if request_index > 0 {
-            let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>();
+            let bytes = items.iter().map(|(key, object)| listed_bytes(key, object)).sum::<usize>()
+                + abridged.iter().map(AbridgedKey::bytes).sum::<usize>();
             cx.repairs.rate_limit.spend(cx.now.mono, MESSAGE_BYTES + bytes);
         }
         // A corrupt record that is still in the cache shows no difference, so no key is merged.
@@ -268,10 +283,9 @@ impl KeyCompareOp {
                 request_index > 0 && items.iter().any(|(_, object)| !object.entries.is_empty());
         }
         // A replica that is rebuilding names no clock, and cannot vouch for its contexts.
-        let is_complete = self.is_bulk && request_index == SOURCE && !known.is_empty();
-        self.lists[request_index] =
-            Some(List { items: items.into_iter().collect(), known, next, is_complete });
-        if self.lists.iter().any(Option::is_none) {
+        let is_complete = has_values && request_index == SOURCE && !known.is_empty();
+        self.lists[request_index] = Some(List::new(listing, is_complete));
+        if !self.has_all_listings(cx) {
             return Some(self);
         }
         self.has_begun = true;
@@ -284,7 +298,7 @@ impl KeyCompareOp {
             owned.unconfirmed.extend(lost_removals(&sources).cloned());
         }
         self.find_differences(cx);
-        self.copy_listed(cx, anti_entropy);
+        self.copy_listed(cx);
         self.advance(cx, anti_entropy)
     }
 
@@ -334,16 +348,14 @@ impl KeyCompareOp {
         refusal: Option<Nack>,
     ) -> Next<Self> {
         let group = request_index / REQUESTS_PER_GROUP;
-        if let Some((_, keys)) = self.copying.take_if(|(copying, _)| *copying == group) {
-            // One damaged record gets the whole message refused, so the keys are sent one by one.
-            self.left.extend(keys.into_iter().filter(|_| refusal == Some(Nack::CorruptRecord)));
+        if let Some(keys) = self.copying.remove(&group) {
+            // One key can get the whole message refused, so the keys are then merged one by one.
+            self.left.extend(keys.into_iter().filter(|_| refusal.is_some()));
         } else if self.merging.remove(&group).is_none() {
             return Some(self);
-        }
-        match refusal {
+        } else if refusal.is_some_and(|why| why != Nack::CorruptRecord) {
             // A corrupt record reports itself as corrupt, so the clock may safely run ahead of it.
-            None | Some(Nack::CorruptRecord) => {}
-            Some(_) => return self.give_up(cx, anti_entropy),
+            return self.give_up(cx, anti_entropy);
         }
         self.progress(cx);
         self.advance(cx, anti_entropy)
@@ -354,9 +366,11 @@ impl KeyCompareOp {
         self.group
     }
 
-    /// Copies listed values in one put. A key is copied if it is absent here and the source knows
-    /// as much about it as any other replica. The remaining keys are read one by one.
-    fn copy_listed(&mut self, cx: &mut Context<'_>, anti_entropy: &AntiEntropy) {
+    /// Merges the differing keys that the source has listed with their values, if it knows as much
+    /// about them as any other replica. A rebuild takes only absent keys in this way. The remaining
+    /// keys are read one by one.
+    fn copy_listed(&mut self, cx: &mut Context<'_>) {
+        let range_end = self.range_end();
         let Some(owned) = cx.partitions.owned_mut(self.partition) else { return };
         let mut clock = self.known.bases();
         clock.join(&owned.clock().bases());
@@ -365,45 +379,47 @@ impl KeyCompareOp {
         else {
             return;
         };
+        let listed = source.keys();
+        self.limit = self.range_keys;
         if !source.is_complete {
             // A resumed copy first passes the keys that are already here, and then meets missing
             // ones.
             let missing = source.items.keys().filter(|key| !mine.items.contains_key(key)).count();
-            self.is_bulk = self.may_be_bulk
-                && !self.rebuilding.contains(&SOURCE)
-                && 4 * missing >= source.items.len();
+            self.is_bulk =
+                self.may_be_bulk && !self.rebuilding.contains(&SOURCE) && 4 * missing >= listed;
             return;
         }
-        let listed = source.items.len();
-        let mut items = Vec::new();
-        self.left.retain(|key| {
-            let is_best = |object: &&Object| {
+        let mut items = Vec::with_capacity(self.left.len());
+        for key in mem::take(&mut self.left) {
+            let is_best = |object: &&mut Object| {
                 let mut theirs = others.iter().flatten();
-                !theirs.any(|list| list.knows_more(key, object, &self.known, &clock))
+                !theirs.any(|list| list.knows_more(&key, object, &self.known, &clock))
             };
-            if mine.items.contains_key(key)
-                || source.items.get(key).is_none_or(|object| !is_best(&object))
+            if (self.is_delta || !mine.items.contains_key(&key))
+                && let Some(object) = source.items.get_mut(&key).filter(is_best)
             {
-                return true;
+                comparison.expect_copy(&key);
+                items.push(ReplicaItem::of_state(key, mem::take(object)));
+            } else {
+                self.left.push_back(key);
             }
-            let object = source.items.remove(key).unwrap_or_default();
-            comparison.expect_copy(key);
-            items.push(ReplicaItem::of_state(key.clone(), object));
-            false
-        });
-        // Large values make short ranges, and what the others list beyond a range is wasted.
-        let range_keys = anti_entropy.config.range_keys;
-        self.is_bulk = 4 * items.len() >= listed;
-        let fitting = u16::try_from(listed + listed / 8 + 1).unwrap_or(range_keys).min(range_keys);
-        self.limit = if self.is_bulk { fitting } else { range_keys };
-        if items.is_empty() {
-            return;
         }
-        let group = self.next_group();
-        self.copying = Some((group, items.iter().map(|item| item.key.clone()).collect()));
-        let call = cx.operations.call(self.id, group * REQUESTS_PER_GROUP);
-        let message = Message::merge(call, self.partition, TIMEOUT_MS, items, Cause::Comparison);
-        cx.send_local(Seq(0), message);
+        self.is_bulk &= 4 * items.len() >= listed;
+        // Large values make short ranges, and what the others list beyond a range is wasted.
+        if (self.is_bulk || self.is_delta) && source.next == range_end {
+            self.limit = self.limit.min(u16::try_from(listed + listed / 8 + 1).unwrap_or(u16::MAX));
+        }
+        // A merge needs all the records that it replaces in memory at once.
+        let keys_max = if self.is_delta { KEYS_MAX } else { usize::MAX };
+        let mut rest = items.into_iter();
+        while !rest.as_slice().is_empty() {
+            let items: Vec<ReplicaItem> = rest.by_ref().take(keys_max).collect();
+            let group = self.next_group();
+            self.copying.insert(group, items.iter().map(|item| item.key.clone()).collect());
+            let call = cx.operations.call(self.id, group * REQUESTS_PER_GROUP);
+            let merge = Message::merge(call, self.partition, TIMEOUT_MS, items, Cause::Comparison);
+            cx.send_local(Seq(0), merge);
+        }
     }
 
     fn give_up(self, cx: &mut Context<'_>, anti_entropy: &mut AntiEntropy) -> Next<Self> {
@@ -425,7 +441,7 @@ impl KeyCompareOp {
     }
 
     /// Requests every participant's listing from the start of the current range.
-    fn list(mut self, cx: &mut Context<'_>, anti_entropy: &AntiEntropy) -> Self {
+    fn list(mut self, cx: &mut Context<'_>) -> Self {
         self.resume = cx.repairs.rate_limit.wait(cx.now.mono).filter(|_| self.only.is_none());
         if self.resume.is_some() {
             return self;
@@ -439,31 +455,52 @@ impl KeyCompareOp {
         {
             owned.comparison.get_or_insert_default().begin_range();
         }
-        let owned = cx.partitions.owned(self.partition);
-        let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
-        for (request_index, &node) in self.replicas.iter().enumerate() {
-            let is_replica = !self.is_transfer || cx.view.replicas(self.partition).contains(&node);
-            let of = match self.only {
-                Some(_) => PageOf::Token,
-                None if request_index > 0 && (hears_all || !is_replica) => PageOf::Remains,
-                None => PageOf::Replica,
-            };
-            let values = self.is_bulk && request_index == SOURCE;
-            let limit = if values { anti_entropy.config.range_keys } else { self.limit };
-            let message = Message::Page {
-                call: cx
-                    .operations
-                    .call(self.id, self.listing * REQUESTS_PER_GROUP + request_index),
-                partition: self.partition,
-                scan: Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) },
-                of,
-                left_ms: TIMEOUT_MS,
-            };
-            // This replica's own vote may stay open until the record is repaired.
-            let awaits_votes = self.only.is_some() && request_index > 0;
-            cx.send(Seq(0), node, cx.view.settled_if(awaits_votes, message));
+        let may_abridge = self.only.is_none() && cx.view.supports(Capability::AbridgedListings);
+        for index in 0..self.replicas.len() {
+            let is_abridged = may_abridge && (index > SOURCE || index == SOURCE && self.is_delta);
+            self.ask_for_listing(cx, index, is_abridged);
         }
         self
+    }
+
+    fn ask_for_listing(&self, cx: &mut Context<'_>, index: usize, is_abridged: bool) {
+        let (partition, node) = (self.partition, self.replicas[index]);
+        let owned = cx.partitions.owned(partition);
+        let hears_all = self.has_all_replicas && owned.is_some_and(Partition::is_rebuilding);
+        let is_replica = !self.is_transfer || cx.view.replicas(partition).contains(&node);
+        let of = match self.only {
+            Some(_) => PageOf::Token,
+            None if index > 0 && (hears_all || !is_replica) => PageOf::Remains,
+            None => PageOf::Replica,
+        };
+        let values = index == SOURCE && (self.is_bulk || is_abridged);
+        let limit = if values { self.range_keys } else { self.limit };
+        let scan = Scan { limit: limit.into(), ..full_page(BucketId(0), self.from, values) };
+        let call = cx.operations.call(self.id, self.listing * REQUESTS_PER_GROUP + index);
+        let message = if is_abridged {
+            // This clock only selects the values to send, so it need not be durable.
+            let seen = owned.filter(|_| values).map(|owned| owned.clock().clone());
+            Body::Ask { partition, scan, of, left_ms: TIMEOUT_MS, seen }.into_message(call)
+        } else {
+            Message::Page { call, partition, scan, of, left_ms: TIMEOUT_MS }
+        };
+        // This replica's own vote may stay open until the record is repaired.
+        let awaits_votes = self.only.is_some() && index > 0;
+        cx.send(Seq(0), node, cx.view.settled_if(awaits_votes, message));
+    }
+
+    /// Whether all listings of the range are here. One that has abridged a key which only its
+    /// replica holds is requested again in full.
+    fn has_all_listings(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.lists.iter().any(Option::is_none) {
+            return false;
+        }
+        let unusable = with_unnamed_keys(&self.lists, self.range_end());
+        for &index in &unusable {
+            self.lists[index] = None;
+            self.ask_for_listing(cx, index, false);
+        }
+        unusable.is_empty()
     }
 
     /// The first token after the range that all replicas have listed; `None` at the end of the
@@ -519,16 +556,17 @@ impl KeyCompareOp {
         let Some(owned) = cx.partitions.owned(self.partition) else { return };
         clock.join(&owned.clock().bases());
         let nothing = Object::default();
-        let mut differing = BTreeSet::new();
-        for theirs in lists {
-            for key in mine.items.keys().chain(theirs.items.keys()).filter(is_listed) {
-                let here = mine.items.get(key).unwrap_or(&nothing);
-                let has_lost_context = !here.ctx.is_empty() && owned.has_lost_context(key.token);
-                if has_lost_context || theirs.knows_more(key, here, &self.known, &clock) {
-                    differing.insert(key.clone());
-                }
-            }
-        }
+        let differs = |key: &Key, here: &Object| {
+            !here.ctx.is_empty() && owned.has_lost_context(key.token)
+                || lists.clone().any(|theirs| theirs.knows_more(key, here, &self.known, &clock))
+        };
+        let held = mine.items.iter().filter(|(key, here)| is_listed(key) && differs(key, here));
+        let absent = lists.clone().flat_map(|theirs| &theirs.items).filter(|(key, there)| {
+            is_listed(key)
+                && !mine.items.contains_key(key)
+                && (!there.entries.is_empty() || differs(key, &nothing))
+        });
+        let mut differing: BTreeSet<Key> = held.chain(absent).map(|(key, _)| key.clone()).collect();
         mine.items.values().flat_map(Object::dots).for_each(|dot| self.held.add(dot));
         // A member that is shown before its head has arrived would outlast a DEL.
         if self.only.is_none() && owned.may(Duty::BeSource) {
@@ -560,7 +598,7 @@ impl KeyCompareOp {
                     self.ask(cx, key);
                 }
             }
-            if !self.merging.is_empty() || self.copying.is_some() {
+            if !self.merging.is_empty() || !self.copying.is_empty() {
                 return Some(self);
             }
             if !self.chunks.is_empty() {
@@ -589,7 +627,7 @@ impl KeyCompareOp {
             }
             let Some(next) = range_end else { break };
             self.from = next;
-            return Some(Box::new(self.list(cx, anti_entropy)));
+            return Some(Box::new(self.list(cx)));
         }
         self.finish(cx, anti_entropy);
         None
@@ -658,6 +696,12 @@ impl KeyCompareOp {
             cx.repairs.add_corrupt(cx.now.mono, key.token, Some(key));
         }
         anti_entropy.clear_comparison(cx, self.partition);
+        // A peer that asked meanwhile probably has nothing more to give; if it has, it asks again.
+        if let Some(node) = anti_entropy.requested.remove(&self.partition)
+            && !self.replicas.contains(&node)
+        {
+            anti_entropy.send_clock(cx, (self.partition, node), true);
+        }
         for &other in &self.replicas[1..] {
             anti_entropy.send_clock(cx, (self.partition, other), true);
             let peer = anti_entropy.pairs.entry((self.partition, other)).or_default();

@@ -19,6 +19,7 @@ mod catch_up;
 mod digests;
 mod key_compare;
 mod lag;
+mod large_pushes;
 mod listing;
 pub(crate) mod push;
 mod retirement;
@@ -49,6 +50,7 @@ pub(crate) use key_compare::KeyCompareOp;
 use key_compare::Scope;
 pub use lag::Divergence;
 use lag::PeerLag;
+use large_pushes::LargePushes;
 pub(crate) use push::{MESSAGE_BYTES, PushOp};
 use sites::{Remote, Sites};
 pub(crate) use sites::{SiteLag, SiteLags};
@@ -62,7 +64,7 @@ const RETRY_MS: u64 = 2_000;
 /// Maximum clock exchanges started per round. Under constant load, 1,024 partitions with three
 /// replicas are all compared within 16 s, at about one percent of a core.
 const EXCHANGES_MAX: usize = 64;
-/// Maximum concurrent key comparisons. Each keeps a listing of 1,000 keys per replica in memory.
+/// Maximum concurrent key comparisons. Each keeps one listing per replica in memory.
 const COMPARISONS_MAX: usize = 2;
 /// The limit on concurrent comparisons while whole partitions are copied. Each comparison mostly
 /// waits for a round trip or an fsync, and holds one page of values.
@@ -122,6 +124,7 @@ pub(crate) struct AntiEntropy {
     /// When `divergence` was measured, to compute the repair rate.
     measured: Mono,
     sites: Sites,
+    large_pushes: LargePushes,
     pub(crate) backlogs: Backlogs,
 }
 
@@ -490,6 +493,27 @@ impl AntiEntropy {
         theirs: Option<&PartitionClock>,
         wants_answer: bool,
     ) {
+        self.compare_clocks(cx, from, partition, theirs, wants_answer);
+        self.resume_pushes(cx, from);
+    }
+
+    /// Asks a peer for the clock of a partition whose push has waited, if that may begin now.
+    fn resume_pushes(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        if let Some(partition) = self.large_pushes.take_next(node)
+            && cx.view.holders(partition).contains(&node)
+        {
+            self.send_clock(cx, (partition, node), true);
+        }
+    }
+
+    fn compare_clocks(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        partition: PartitionId,
+        theirs: Option<&PartitionClock>,
+        wants_answer: bool,
+    ) {
         let Some(member) = cx.view.holders(partition).iter().position(|&node| node == from) else {
             return;
         };
@@ -537,7 +561,7 @@ impl AntiEntropy {
         // Back off: if the peer still lacks these keys just after a push, another push will not
         // help.
         let was_sent = peer_state.sent.is_some_and(|sent| sent.plus_ms(RETRY_MS) > cx.now.mono);
-        if peer_state.is_sending || was_sent {
+        if peer_state.is_sending || was_sent && (is_remote || !missing.changes.is_empty()) {
             return;
         }
         let is_sent_first = !missing.changes.is_empty() && !peer_state.is_backlogged;
@@ -547,7 +571,8 @@ impl AntiEntropy {
         if they_lack > missing.logged && !is_sent_first {
             cx.send(Seq(0), from, Message::CompareKeys { partition });
         }
-        if !missing.changes.is_empty() {
+        let is_large = !is_remote && missing.changes.len() > push::KEYS_MAX;
+        if !missing.changes.is_empty() && (!is_large || self.large_pushes.admit(pair)) {
             self.pairs.entry(pair).or_default().is_sending = true;
             PushOp::begin(cx, self, pair, missing.changes);
         }
@@ -555,6 +580,8 @@ impl AntiEntropy {
 
     /// Records the end of a push, complete or not.
     fn on_push_finished(&mut self, cx: &mut Context<'_>, pair: Pair, has_all: bool) {
+        self.large_pushes.finish(pair);
+        self.resume_pushes(cx, pair.1);
         let peer_state = self.pairs.entry(pair).or_default();
         peer_state.is_sending = false;
         peer_state.is_backlogged = !has_all;

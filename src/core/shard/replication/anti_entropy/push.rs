@@ -15,7 +15,8 @@ use crate::limits::WRITE_TIMEOUT_MS;
 use crate::ordering::OrderBy;
 use crate::planted::{Bug, planted};
 use crate::seq::Seq;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId};
+use crate::shard::calls::loader::fetch_batch;
+use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Waiting};
 use crate::shard::protocol::{Message, Nack, Payload, ReadAnswer, Relay, ReplicaItem, bytes_of};
 use crate::shard::replica::partition::dot_log::Change;
 use crate::shard::replication::serve::Local;
@@ -27,7 +28,7 @@ const WINDOW: usize = 8;
 /// The window of a push to another site: up to 4 MiB for each round trip.
 const REMOTE_WINDOW: usize = 64;
 /// Maximum keys per message.
-const KEYS_MAX: usize = 32;
+pub(super) const KEYS_MAX: usize = 32;
 /// A message is full once it reaches this many bytes.
 const BYTES_MAX: usize = 64 * 1024;
 /// Wire overhead of a message, an item, a sibling and a dot, excluding keys and values.
@@ -42,6 +43,10 @@ pub(crate) struct PushOp {
     alone: VecDeque<Change>,
     /// Local reads in flight, by request index.
     reading: BTreeMap<usize, Change>,
+    /// How many of the first changes of `left` were in the last batch of disk reads.
+    loaded: usize,
+    /// The local read that waits for that batch.
+    loading: Option<usize>,
     ready: Draft,
     /// Unacknowledged messages, by request index.
     sent: BTreeMap<usize, Vec<Change>>,
@@ -195,10 +200,34 @@ impl PushOp {
         while !self.ready.is_full()
             && self.ready.items.len() + self.reading.len() < self.ready.keys_max
         {
+            if self.ready.keys_max > 1 && !self.load_next(cx) {
+                return;
+            }
             let from = if self.ready.keys_max == 1 { &mut self.alone } else { &mut self.left };
             let Some(change) = from.pop_front() else { return };
             self.read(cx, change);
         }
+    }
+
+    /// Loads the records of `left` in batches. Returns whether the next one may be read now.
+    fn load_next(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.loading.is_some_and(|index| self.reading.contains_key(&index)) {
+            return false;
+        }
+        if self.loaded > 0 {
+            self.loaded -= 1;
+            return true;
+        }
+        let room = KEYS_MAX - self.ready.items.len() - self.reading.len();
+        let tokens: Vec<_> = self.left.iter().take(room).map(|change| change.key.token).collect();
+        self.loaded = tokens.len().saturating_sub(1);
+        let Some(token) = fetch_batch(cx.table, cx.queues, &tokens) else { return true };
+        let first = self.left.pop_front().expect("the batch has a key");
+        let from = cx.view.me().expect("a shard that has work to do knows its node");
+        let message = self.read_request(cx, first);
+        self.loading = Some(self.last_index.into());
+        cx.park(token, Waiting::Peer { from, message });
+        false
     }
 
     /// Reads a key's current object, which reflects at least the events that the peer lacks.
@@ -207,14 +236,18 @@ impl PushOp {
         match serve::read_local(cx, partition, &change.key, u32::MAX, true) {
             Local::Answer(answer, depends_on) => self.pack(change, answer, depends_on),
             Local::Blocked => {
-                let request_index = self.next_index();
-                let call = cx.operations.call(self.id, request_index);
-                let message =
-                    Message::read_object(call, partition, change.key.clone(), WRITE_TIMEOUT_MS);
-                self.reading.insert(request_index, change);
+                let message = self.read_request(cx, change);
                 cx.send_local(Seq(0), message);
             }
         }
+    }
+
+    /// A read that this shard answers itself once the key is available.
+    fn read_request(&mut self, cx: &Context<'_>, change: Change) -> Message {
+        let (request_index, key) = (self.next_index(), change.key.clone());
+        self.reading.insert(request_index, change);
+        let call = cx.operations.call(self.id, request_index);
+        Message::read_object(call, self.pair.0, key, WRITE_TIMEOUT_MS)
     }
 
     fn next_index(&mut self) -> usize {

@@ -27,11 +27,11 @@ use super::handover::ASKED_MAX;
 use super::{Ring, handover};
 use crate::api::CHUNK_BUCKET;
 use crate::causality::{ActorExt, Dot, NodeId, Object, PartitionClock, fill};
-use crate::hash::{Key, PartitionId, Token};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
-use crate::shard::calls::{Context, Reader};
+use crate::shard::calls::{Context, Reader, Selection, Walk};
 use crate::shard::protocol::{HINT_BUCKET, ReplicaItem, TOKEN_TOMBSTONE_BUCKET};
 use crate::shard::replica::{Lookup, Record, has_records};
 use crate::shard::replication::{Ownership, anti_entropy};
@@ -39,8 +39,8 @@ use crate::time::Mono;
 
 /// Records that are read at a time.
 const WINDOW: usize = 128;
-/// Windows in one round, so that requests do not wait long.
-const WINDOWS_MAX: usize = 32;
+/// Records in one round, so that requests do not wait long.
+const ROUND_RECORDS_MAX: usize = 32 * WINDOW;
 /// The pause after a purge that had to keep a record, in milliseconds.
 const RESTART_MS: u64 = 5_000;
 /// The headroom that a window of tombstones needs, in bytes.
@@ -56,7 +56,7 @@ pub(super) struct Purges {
     /// Whether the table has been searched for leftovers in this ring epoch.
     is_listed: bool,
     current: Option<Purge>,
-    /// Windows that may still be read in this round.
+    /// Records that may still be read in this round.
     budget: usize,
     /// When the next window may be read although the disk has no headroom.
     cramped_until: Mono,
@@ -135,8 +135,7 @@ impl Leftover {
 #[derive(Debug)]
 struct Purge {
     partition: PartitionId,
-    /// The next token to look at; `None` at the end of the partition.
-    from: Option<Token>,
+    walk: Walk,
     /// Whether a record was kept because the owners may lack its value.
     has_kept: bool,
 }
@@ -191,13 +190,13 @@ impl Ring {
         for (id, nodes) in due {
             handover::ask_for_clocks(cx, id, nodes);
         }
-        self.purges.budget = WINDOWS_MAX;
+        self.purges.budget = ROUND_RECORDS_MAX;
         self.continue_purge(cx);
     }
 
-    /// Deletes a record that had to be read first, because only the record knows its key.
-    pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>, token: Token) {
-        self.delete_leftovers(cx, token, token);
+    /// Deletes records that had to be read first, because only a record knows its key.
+    pub(crate) fn on_fetched(&mut self, cx: &mut Context<'_>) {
+        self.delete_leftovers(cx);
         self.continue_purge(cx);
     }
 
@@ -210,15 +209,16 @@ impl Ring {
                 let covered = leftovers
                     .find(|(id, leftover)| leftover.coverage.is_on_all(cx.view.replicas(**id)));
                 let Some((&partition, _)) = covered else { return };
-                let from = Some(partition.tokens(layout.partitions).0);
-                purges.current = Some(Purge { partition, from, has_kept: false });
+                let everything = Selection { bucket: None, values: true };
+                let walk = Walk::new(partition.tokens(layout.partitions), everything);
+                purges.current = Some(Purge { partition, walk, has_kept: false });
             }
             let Some(purge) = purges.current.as_mut() else { return };
             let is_busy = cx.table.undurable_bytes() > UNDURABLE_BYTES_MAX / 2;
             if !cx.loader.awaited(Reader::RingPurge).is_empty() || purges.budget == 0 || is_busy {
                 return self.touch();
             }
-            let Some(from) = purge.from else {
+            if purge.walk.position().is_none() {
                 if !purge.has_kept {
                     sometimes!("an old owner deleted a partition");
                     purges.leftovers.remove(&purge.partition);
@@ -228,59 +228,50 @@ impl Ring {
                 purges.current = None;
                 self.touch();
                 continue;
-            };
+            }
             if !has_headroom(cx) {
                 if cx.now.mono < purges.cramped_until {
                     return self.touch();
                 }
                 purges.cramped_until = cx.now.mono.plus_ms(CRAMPED_PAUSE_MS);
             }
-            purges.budget -= 1;
-            let (_, last) = purge.partition.tokens(layout.partitions);
-            let reached = self.delete_leftovers(cx, from, last);
-            if let Some(purge) = &mut self.purges.current {
-                purge.from = reached.filter(|&token| token < last).map(|token| Token(token.0 + 1));
-            }
+            self.delete_leftovers(cx);
         }
     }
 
-    /// Deletes a window of the records in a range. Returns its last token if more remain.
-    fn delete_leftovers(&mut self, cx: &mut Context<'_>, from: Token, to: Token) -> Option<Token> {
-        let purge = self.purges.current.as_mut()?;
-        let leftover = self.purges.leftovers.get(&purge.partition)?;
+    /// Deletes the next window of records, or starts to read it.
+    fn delete_leftovers(&mut self, cx: &mut Context<'_>) {
+        let Purges { current: Some(purge), leftovers, budget, .. } = &mut self.purges else {
+            return;
+        };
+        let leftover = leftovers.get(&purge.partition).expect("a purge ends before its leftover");
         let (mut found, mut corrupt) = (Vec::new(), BTreeSet::new());
-        cx.table.page(from, to, WINDOW, &mut found);
-        for entry in &found {
-            match cx.loader.read(cx.table, entry, Reader::RingPurge).0 {
-                Some((key, Lookup::Found(object))) if key.bucket != HINT_BUCKET => {
-                    let is_needed = leftover.needs(&object);
-                    if is_needed || leftover.is_late(&object) {
-                        let items = leftover.item(key.clone(), object);
-                        let (partition, newest) = (purge.partition, cx.partitions.newest);
-                        anti_entropy::send_to_holders(cx, partition, newest, items.as_slice());
-                    }
-                    if is_needed {
-                        purge.has_kept = true;
-                        continue;
-                    }
-                    let record = Record::without_event(key, purge.partition, Object::default());
-                    cx.partitions.store_local(cx.table, record);
-                }
-
-                Some((_, Lookup::Unknown)) => {
-                    corrupt.insert(entry.token);
-                }
-                Some((_, Lookup::Found(_) | Lookup::Absent | Lookup::Cold)) | None => {}
+        let wanted = |bucket: BucketId, _: &[u8]| bucket != HINT_BUCKET;
+        let examined = purge.walk.step(cx, Reader::RingPurge, WINDOW, &wanted, &mut found);
+        *budget = budget.saturating_sub(examined.max(1));
+        for (key, lookup) in found {
+            let Lookup::Found(object) = lookup else {
+                corrupt.insert(key.token);
+                continue;
+            };
+            let is_needed = leftover.needs(&object);
+            if is_needed || leftover.is_late(&object) {
+                let items = leftover.item(key.clone(), object);
+                let (partition, newest) = (purge.partition, cx.partitions.newest);
+                anti_entropy::send_to_holders(cx, partition, newest, items.as_slice());
             }
+            if is_needed {
+                purge.has_kept = true;
+                continue;
+            }
+            let record = Record::without_event(key, purge.partition, Object::default());
+            cx.partitions.store_local(cx.table, record);
         }
-        for &token in
-            corrupt.difference(cx.loader.awaited(Reader::RingPurge)).filter(|_| !purge.has_kept)
-        {
+        for token in corrupt.into_iter().filter(|_| !purge.has_kept) {
             let key = Key::at(token, TOKEN_TOMBSTONE_BUCKET, Bytes::new());
             let record = Record::without_event(key, purge.partition, Object::default());
             cx.partitions.store_local(cx.table, record);
         }
-        found.last().map(|entry| entry.token)
     }
 }
 

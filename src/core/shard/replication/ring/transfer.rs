@@ -7,7 +7,7 @@
 //! node-local record marks the partition as received, so that a restart does not copy it again.
 //!
 //! A new owner stores and acknowledges writes from the start, and answers no read. One source sends
-//! values, a range at a time, and the others only list what they have. A shard copies up to eight
+//! values, a range at a time, and the others list only their versions. A shard copies up to eight
 //! partitions at once, within `sync_bytes_per_s`.
 
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@
 //! `Unknown` to every read.
 
 pub(crate) mod range_read;
+mod repairs;
 pub(crate) mod survey;
 
 use sha2::{Digest, Sha256};
@@ -52,7 +53,17 @@ enum Stored {
 }
 
 /// Merges items from another replica, and acknowledges them once they are durable.
+#[inline]
 pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message) {
+    if repairs::is_bulk(&message)
+        && let Some(token) = repairs::load(cx, &message)
+    {
+        return repairs::park(cx, token, from, message);
+    }
+    merge(cx, from, message);
+}
+
+fn merge(cx: &mut Context<'_>, from: NodeId, message: Message) {
     let Message::Replicate { call, partition, left_ms, items, repair, cause } = message else {
         unreachable!("the caller matched a Replicate");
     };
@@ -77,7 +88,7 @@ pub(crate) fn on_replicate(cx: &mut Context<'_>, from: NodeId, message: Message)
         Stored::Blocked(index) => {
             let token = items[index].key.token;
             let message = Message::Replicate { call, partition, left_ms, items, repair, cause };
-            return cx.park(token, Waiting::Peer { from, message });
+            return repairs::park(cx, token, from, message);
         }
         Stored::Corrupt => {
             return cx.ack(Seq(0), from, call, Some(Nack::CorruptRecord));

@@ -19,10 +19,11 @@ use crate::causality::{Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::hash::{BucketId, Fingerprint, Key, PartitionId, Token};
 use crate::limits::{PAGE_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::redis::Glob;
+use crate::shard::calls::abridger::Abridger;
 use crate::shard::calls::{Context, Reader, Selection, Walk};
-use crate::shard::protocol::{
-    ACCEPTOR_BUCKET, CallId, HINT_BUCKET, Message, Nack, PageOf, REFUSED_BUCKET, Seq, UNDO_BUCKET,
-};
+use crate::shard::protocol::buckets::LOCAL_BUCKETS;
+use crate::shard::protocol::listing::{Body, Listing, ListingMessage};
+use crate::shard::protocol::{CallId, Message, Nack, PageOf, Seq};
 use crate::shard::replica::{Duty, Lookup, Partition};
 use crate::time::Mono;
 
@@ -76,6 +77,8 @@ struct Filter {
     of: PageOf,
     /// Whether each value is replaced by its digest.
     digests: bool,
+    /// Set for an abridged listing, until its walk begins.
+    abridger: Option<Abridger>,
 }
 
 /// The state of a page after a batch.
@@ -115,13 +118,22 @@ fn answer_page(
     call: CallId,
     answer: Result<(Page, Option<Token>), Nack>,
 ) {
-    let (items, known, next, refusal, depends_on) = match answer {
-        Ok((page, next)) => {
-            (page.items, page.known, next, None, page.depends_on.max(page.walk.depends_on()))
+    let (Page { items, known, walk, depends_on, .. }, next) = match answer {
+        Ok(answer) => answer,
+        Err(why) => {
+            let (items, known, refusal) = (Vec::new(), PartitionClock::new(), Some(why));
+            let message = Message::PageReply { call, items, known, next: None, refusal };
+            return cx.send(Seq(0), to, message);
         }
-        Err(why) => (Vec::new(), PartitionClock::new(), None, Some(why), Seq(0)),
     };
-    cx.send(depends_on, to, Message::PageReply { call, items, known, next, refusal });
+    let depends_on = depends_on.max(walk.depends_on());
+    let message = if let Some(mut abridger) = walk.abridger {
+        abridger.end_before(next);
+        Body::Answer(Listing { items, abridged: abridger.keys, known, next }).into_message(call)
+    } else {
+        Message::PageReply { call, items, known, next, refusal: None }
+    };
+    cx.send(depends_on, to, message);
 }
 
 impl Pages {
@@ -151,7 +163,23 @@ impl Pages {
             scan,
             of,
             digests,
+            abridger: None,
         };
+        if let Err(why) = self.admit(cx, from, call, partition, filter, left_ms) {
+            answer_page(cx, from, call, Err(why));
+        }
+    }
+
+    /// Begins to read an abridged listing.
+    pub(crate) fn begin_listing(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        ListingMessage { call, body }: ListingMessage,
+    ) {
+        let Body::Ask { partition, scan, of, left_ms, seen } = body else { return };
+        let abridger = Some(Abridger::new(seen));
+        let filter = Filter { scan, glob: None, of, digests: false, abridger };
         if let Err(why) = self.admit(cx, from, call, partition, filter, left_ms) {
             answer_page(cx, from, call, Err(why));
         }
@@ -163,7 +191,7 @@ impl Pages {
         from: NodeId,
         call: CallId,
         partition: PartitionId,
-        filter: Filter,
+        mut filter: Filter,
         left_ms: u32,
     ) -> Result<(), Nack> {
         let (scan, of) = (&filter.scan, filter.of);
@@ -185,6 +213,8 @@ impl Pages {
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let bucket = (!filter.compares()).then_some(scan.bucket);
         let selection = Selection { bucket, values: !filter.lists_names() };
+        let mut walk = Walk::new((scan.cursor.max(first), last), selection);
+        walk.abridger = filter.abridger.take().filter(|_| !known.is_empty());
         let page = Page {
             from,
             call,
@@ -193,7 +223,7 @@ impl Pages {
             deadline: Deadline::after(cx.now.mono, left_ms),
             cutoff: cx.now.mono.plus_ms(u64::from(left_ms / 3)),
             limit,
-            walk: Walk::new((scan.cursor.max(first), last), selection),
+            walk,
             filter,
             known,
             depends_on: owned.newest(),
@@ -250,15 +280,19 @@ impl Pages {
 }
 
 impl Page {
+    fn keys(&self) -> usize {
+        self.items.len() + self.walk.abridger.as_ref().map_or(0, |abridger| abridger.keys.len())
+    }
+
     fn is_full(&self) -> bool {
-        self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX
+        self.keys() >= self.limit || self.bytes >= PAGE_BYTES_MAX
     }
 
     /// A low estimate of the records that will fill the page. The next page reads any surplus
     /// again.
     fn records_needed(&self) -> usize {
-        let missing = self.limit.saturating_sub(self.items.len());
-        missing.max(missing * self.examined / (self.items.len() + 1) / 4)
+        let missing = self.limit.saturating_sub(self.keys());
+        missing.max(missing * self.examined / (self.keys() + 1) / 4)
     }
 
     fn advance(&mut self, cx: &mut Context<'_>, records: usize) -> Result<Slice, Nack> {
@@ -268,6 +302,10 @@ impl Page {
         let (filter, mut found) = (&self.filter, Vec::new());
         let wanted = |bucket: BucketId, name: &[u8]| filter.takes_name(bucket, name);
         self.examined += self.walk.step(cx, Reader::RangeReads, records, &wanted, &mut found);
+        if self.walk.abridger.is_some() {
+            // The index also shows versions that are not durable yet.
+            self.depends_on = cx.partitions.owned(self.partition).expect("it stays owned").newest();
+        }
         let has_rounds = cx.view.supports(Capability::NamedRounds);
         self.items.reserve(found.len());
         for (key, lookup) in found {
@@ -280,6 +318,12 @@ impl Page {
                 continue;
             };
             if self.filter.of == PageOf::Conflicts && stored.visible_count() <= 1 {
+                continue;
+            }
+            if let Some(abridger) = &mut self.walk.abridger
+                && let Some(bytes) = abridger.take_object(&key, &stored, &self.known)
+            {
+                self.bytes += bytes;
                 continue;
             }
             let owned = cx.partitions.owned(self.partition).expect("it stays owned");
@@ -304,7 +348,7 @@ impl Filter {
     /// Tombstones match too, because their contexts are needed to merge pages.
     fn takes_name(&self, bucket: BucketId, name: &[u8]) -> bool {
         if self.compares() {
-            return ![REFUSED_BUCKET, HINT_BUCKET, ACCEPTOR_BUCKET, UNDO_BUCKET].contains(&bucket);
+            return !LOCAL_BUCKETS.contains(&bucket);
         }
         name.starts_with(&self.scan.prefix)
             && self.glob.as_ref().is_none_or(|glob| glob.matches(name))

@@ -261,6 +261,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::Consensus(envelope) => envelope.name(),
         Message::CompareKeys { .. } => "compare keys",
         Message::Page { .. } => "page",
+        Message::Listing(listing) if listing.answered_call().is_none() => "page",
         Message::Hint { .. } => "hint",
         Message::Settled(inner) if matches!(**inner, Message::Read { .. }) => "other, settled read",
         _ => "other",

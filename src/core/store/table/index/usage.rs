@@ -8,6 +8,7 @@
 use smallvec::SmallVec;
 
 use super::{EVENT_BITS, Entry, Index, region};
+use crate::causality::Dot;
 use crate::hash::{BucketId, Token};
 use crate::shard::{HandMove, IndexEntry};
 use crate::store::format::codec::to_u64;
@@ -71,6 +72,19 @@ impl Index {
         })
     }
 
+    /// See [`Table::sole_version`](crate::shard::Table::sole_version).
+    pub(in crate::store) fn sole_version(
+        &self,
+        entry: &IndexEntry,
+        excluded: &[BucketId],
+    ) -> Option<(u64, Dot)> {
+        let &[found] = self.find(entry.token) else { return None };
+        let (dot, number) = (self.event(found)?, found.bucket_number());
+        let is_excluded = number == 0
+            || excluded.iter().any(|bucket| self.bucket_numbers.get(bucket) == Some(&number));
+        (!is_excluded && !found.is_corrupt()).then_some((found.fingerprint(), dot))
+    }
+
     /// Counts a use of the keys with this token.
     pub(in crate::store) fn touch(&mut self, token: Token) {
         let Some(bucket) = self.bucket_mut(token) else { return };
@@ -117,7 +131,7 @@ impl Index {
 mod tests {
     use super::super::PositionHint;
     use super::*;
-    use crate::causality::{Actor, Dot};
+    use crate::causality::Actor;
     use crate::store::format::location::Location;
 
     const CACHE: BucketId = BucketId(7);
@@ -152,6 +166,18 @@ mod tests {
         index.page(token(1), token(1), 1, &mut found);
         assert_eq!([CACHE, BucketId(8)].map(|it| index.is_outside(&found[0], it)), [false, true]);
         assert!(!index.is_outside(&IndexEntry { place: 0, ..found[0] }, BucketId(8)));
+    }
+
+    #[test]
+    fn the_index_lists_a_version_unless_its_bucket_is_excluded_or_its_record_corrupt() {
+        let mut index = Index::default();
+        put(&mut index, 1, CACHE);
+        let entry = IndexEntry { token: token(1), place: index.find(token(1))[0].place.0 };
+        let version = Some((4, Dot { actor: Actor(1), seq: 1 }));
+        assert_eq!(index.sole_version(&entry, &[BucketId(8)]), version);
+        assert_eq!(index.sole_version(&entry, &[CACHE]), None);
+        index.change(token(1), Location(entry.place), PositionHint::default(), Entry::mark_corrupt);
+        assert_eq!(index.sole_version(&entry, &[]), None);
     }
 
     #[test]
