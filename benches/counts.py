@@ -102,7 +102,9 @@ class Setup(NamedTuple):
 SETUPS = {
     "one-node": Setup("", 1, 1, 16, tuple(COMMANDS)),
     "two-shards": Setup(", two shards", 1, 2, 16, ("SET", "GET")),
-    "three-nodes": Setup(", three nodes", 3, 1, 50, ("SET", "MGET", "DEL", "INCR", "HSET")),
+    "three-nodes": Setup(
+        ", three nodes", 3, 1, 50, ("SET", "MGET", "DEL", "INCR", "HSET")
+    ),
 }
 
 
@@ -116,7 +118,9 @@ class Load(NamedTuple):
     def pipelines(self) -> Iterator[list[list[str]]]:
         for first in range(0, self.keys, self.pipeline):
             numbers = range(first, min(first + self.pipeline, self.keys))
-            yield [[word.format(it) for word in COMMANDS[self.command]] for it in numbers]
+            yield [
+                [word.format(it) for word in COMMANDS[self.command]] for it in numbers
+            ]
 
     def send(self, connection: Connection) -> None:
         for pipeline in self.pipelines():
@@ -142,11 +146,15 @@ def warm_up(node: Node, load: Load) -> None:
         return False
 
     for pipeline in load.pipelines():
-        wait_for(f"{load.command} to succeed", partial(succeeds, pipeline), TIMEOUT_SECONDS)
+        wait_for(
+            f"{load.command} to succeed", partial(succeeds, pipeline), TIMEOUT_SECONDS
+        )
 
 
 @contextmanager
-def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[list[Node]]:
+def cluster(
+    binary: str, setup: Setup, prefix: Sequence[str] = ()
+) -> Iterator[list[Node]]:
     flags = ("--shards", setup.shards, "--partitions", PARTITIONS)
     # Not every release serves HTTP, which only the count of messages needs.
     is_plain = setup.nodes == 1 or bool(prefix)
@@ -163,13 +171,24 @@ def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[l
 
 def callgrind(directory: Path, left_out: Sequence[str]) -> list[str]:
     """The command that profiles a node, without the functions that match `left_out`."""
-    words = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
+    words = [
+        "valgrind",
+        "--tool=callgrind",
+        "--collect-systime=yes",
+        "--compress-strings=no",
+    ]
     words += ["--quiet", f"--callgrind-out-file={directory}/%p"]
-    return [*words, *(f"--toggle-collect={name}" for name in left_out), "--collect-atstart=yes"]
+    return [
+        *words,
+        *(f"--toggle-collect={name}" for name in left_out),
+        "--collect-atstart=yes",
+    ]
 
 
 @contextmanager
-def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[list[Node]]:
+def profiled_cluster(
+    binary: str, setup: Setup, directory: Path
+) -> Iterator[list[Node]]:
     with cluster(binary, setup, callgrind(directory, PERIODIC)) as nodes:
         # Under Valgrind, ordinary commands would enter the slow log. Early releases have none.
         with suppress(ErrorReply), nodes[0].connect() as connection:
@@ -185,7 +204,9 @@ def dump(nodes: list[Node], directory: Path) -> list[Path]:
     for profile in directory.iterdir():
         profile.unlink()
     pids = [str(node.process.pid) for node in nodes]
-    subprocess.run(["callgrind_control", "--dump", *pids], check=True, capture_output=True)
+    subprocess.run(
+        ["callgrind_control", "--dump", *pids], check=True, capture_output=True
+    )
     return [next(directory.glob(f"{pid}.*")) for pid in pids]
 
 
@@ -200,8 +221,14 @@ def read_profile(path: Path) -> Counts:
         elif name == "cfn":
             callee = value
         elif name == "calls" and callee.startswith(ALLOCATORS):
-            allocations += 0 if caller.startswith(("mi_", "_mi_")) else int(value.split()[0])
-        elif COST_LINE.match(line) and previous != "calls" and not caller.startswith(LEFT_OUT):
+            allocations += (
+                0 if caller.startswith(("mi_", "_mi_")) else int(value.split()[0])
+            )
+        elif (
+            COST_LINE.match(line)
+            and previous != "calls"
+            and not caller.startswith(LEFT_OUT)
+        ):
             # A position, then the counts, without trailing zeros. The line after "calls" is
             # skipped, because it repeats the costs of the callee.
             _, executed, called, *_ = [*line.split(), "0", "0"]
@@ -211,7 +238,9 @@ def read_profile(path: Path) -> Counts:
     return Counts(instructions, allocations, system_calls)
 
 
-def count_instructions(nodes: list[Node], directory: Path, kept: str | None, load: Load) -> Row:
+def count_instructions(
+    nodes: list[Node], directory: Path, kept: str | None, load: Load
+) -> Row:
     """If `kept` is given, the profiles are copied to paths that begin with it."""
     with nodes[0].connect() as connection:
         load.prepare(connection)
@@ -222,8 +251,12 @@ def count_instructions(nodes: list[Node], directory: Path, kept: str | None, loa
     counts = map(read_profile, profiles)
     if kept:
         for node, profile in zip(nodes, profiles):
-            shutil.copy(profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1))
-    return {name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))}
+            shutil.copy(
+                profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1)
+            )
+    return {
+        name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))
+    }
 
 
 def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
@@ -231,7 +264,9 @@ def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
         load.prepare(connection)
         before = totals()
         load.send(connection)
-        return {name: (total - before[name]) / load.keys for name, total in totals().items()}
+        return {
+            name: (total - before[name]) / load.keys for name, total in totals().items()
+        }
 
 
 def count_disk_work(nodes: list[Node], load: Load) -> Row:
@@ -250,7 +285,9 @@ def count_disk_work(nodes: list[Node], load: Load) -> Row:
 
 def count_messages(nodes: list[Node], load: Load) -> Row:
     def totals() -> Row:
-        sent = sum(node.metrics().get("peerage_peer_messages_total", 0) for node in nodes)
+        sent = sum(
+            node.metrics().get("peerage_peer_messages_total", 0) for node in nodes
+        )
         return {"peer messages": sent} if sent else {}
 
     # A command on one key is counted at that key's leader, which can be any node.
@@ -284,7 +321,9 @@ def measure(
     """The rows of the setup with this name."""
     setup = SETUPS[name]
     loads = {
-        command + setup.suffix: Load(command, options.keys, options.pipeline or setup.pipeline)
+        command + setup.suffix: Load(
+            command, options.keys, options.pipeline or setup.pipeline
+        )
         for command in setup.commands
         if command in (options.only or COMMANDS)
     }
@@ -299,7 +338,10 @@ def measure(
         return rows
     stem = Path(binary).name + f"-{name}" * bool(setup.suffix)
     kept = options.profiles and str(options.profiles / stem)
-    with TemporaryDirectory() as path, profiled_cluster(binary, setup, Path(path)) as nodes:
+    with (
+        TemporaryDirectory() as path,
+        profiled_cluster(binary, setup, Path(path)) as nodes,
+    ):
         add(partial(count_instructions, nodes, Path(path), kept))
     with cluster(binary, setup) as nodes:
         add(partial(count_disk_work, nodes))
@@ -316,13 +358,25 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument("--keys", type=int, default=2400, help="requests per measurement")
-    parser.add_argument("--pipeline", type=int, help="requests sent at once; 16 or 50 by default")
-    parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated")
-    parser.add_argument("--only", action="append", choices=COMMANDS, help="may be repeated")
-    parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
+    parser.add_argument(
+        "--keys", type=int, default=2400, help="requests per measurement"
+    )
+    parser.add_argument(
+        "--pipeline", type=int, help="requests sent at once; 16 or 50 by default"
+    )
+    parser.add_argument(
+        "--setup", action="append", choices=SETUPS, help="may be repeated"
+    )
+    parser.add_argument(
+        "--only", action="append", choices=COMMANDS, help="may be repeated"
+    )
+    parser.add_argument(
+        "--profiles", type=Path, help="a directory for Callgrind's files"
+    )
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
-    parser.add_argument("--record", action="store_true", help="make these counts the budgets")
+    parser.add_argument(
+        "--record", action="store_true", help="make these counts the budgets"
+    )
     options = parser.parse_args()
     if not shutil.which("callgrind_control"):
         sys.exit("Valgrind is not installed")
@@ -335,7 +389,9 @@ def main() -> None:
             counts = (f"{row[it]:,.6g}" if it in row else "" for it in MARGINS)
             print(f"| {binary} | {command} |", " | ".join(counts), "|", flush=True)
             if options.check:
-                failures += [f"{command} takes {it}" for it in excesses(row, budgets[command])]
+                failures += [
+                    f"{command} takes {it}" for it in excesses(row, budgets[command])
+                ]
         if options.record:
             budgets |= rows
             BUDGETS.write_text(json.dumps(budgets, indent=2) + "\n")

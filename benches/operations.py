@@ -6,8 +6,9 @@
     benches/operations.py --record BINARY     writes its rows of that file
 
 Three nodes with one shard and the smallest memory budget are filled, and then restarted under
-Callgrind, so every record comes from the disk. Counts are summed over the nodes, and are taken as
-in counts.py, but include the shards' timers, which drive repairs. Recovery is left out.
+Callgrind, so the records come from the disk. Use --restart to compare with a binary whose scans
+fill its cache. Counts are summed over the nodes as in counts.py. They leave out recovery, and
+include the shards' timers. The machine must be idle, or the nodes time out and repeat their work.
 
 | operation | what happens | counted for each |
 | --- | --- | --- |
@@ -24,11 +25,11 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
@@ -40,27 +41,39 @@ VALUE = "v" * 200
 FLAGS = ("--shards", 1, "--partitions", 16, "--memory-bytes", "64MiB")
 LEFT_OUT = ("*Control::step", "*::review_status", "*OpenWal::open")
 PIPELINE = 200
-TIMEOUT_SECONDS = 3600
-POLL_SECONDS = 1.0
+TIMEOUT_SECONDS = 900
+# A node updates the counts of INFO once a second.
+POLL_SECONDS = 1.5
 # With the smallest memory budget, a node can name this many missed writes.
 NAMED_KEYS_MAX = 25_000
 
 
-def write(node: Node, numbers: range) -> None:
-    def succeeds(part: range) -> bool:
-        with suppress(ErrorReply), node.connect() as connection:
-            connection.pipeline([("SET", f"key:{number:09}", VALUE) for number in part])
-            return True
-        return False
+def send(node: Node, *commands: Sequence[object]) -> list[Any]:
+    """Repeats a pipeline until it succeeds, since Valgrind makes the first use of any code slow."""
 
+    def attempt() -> list[Any]:
+        with suppress(ErrorReply), node.connect() as connection:
+            connection.socket.settimeout(TIMEOUT_SECONDS)
+            return connection.pipeline(commands)
+        return []
+
+    return wait_for(
+        f"{commands[0][0]} to succeed", attempt, TIMEOUT_SECONDS, POLL_SECONDS
+    )
+
+
+def write(node: Node, numbers: range) -> None:
     for first in range(0, len(numbers), PIPELINE):
-        wait_for("writes to succeed", partial(succeeds, numbers[first : first + PIPELINE]))
+        part = numbers[first : first + PIPELINE]
+        send(node, *(("SET", f"key:{number:09}", VALUE) for number in part))
 
 
 def records(node: Node) -> int:
     """The records that a node has appended since its start."""
     with node.connect() as connection:
-        return int(connection.call("INFO", "storage").split("storage_records:")[1].split()[0])
+        return int(
+            connection.call("INFO", "storage").split("storage_records:")[1].split()[0]
+        )
 
 
 def wait_written(nodes: list[Node], count: int) -> None:
@@ -80,24 +93,41 @@ class Cluster:
     """Each operation prepares itself, calls `begin`, and returns the number of its keys."""
 
     def __init__(self, nodes: list[Node], directory: Path, keys: int) -> None:
-        self.nodes, self.members, self.directory, self.keys = nodes, nodes[:3], directory, keys
+        self.nodes, self.members, self.directory, self.keys = (
+            nodes,
+            nodes[:3],
+            directory,
+            keys,
+        )
 
-    def control(self, option: str) -> None:
-        living = [node for node in self.nodes if node.was_started and node.process.poll() is None]
-        pids = [str(node.process.pid) for node in living]
-        subprocess.run(["callgrind_control", option, *pids], check=True, capture_output=True)
+    def living(self) -> list[Node]:
+        return [
+            node
+            for node in self.nodes
+            if node.was_started and node.process.poll() is None
+        ]
+
+    def dump(self) -> None:
+        pids = [str(node.process.pid) for node in self.living()]
+        subprocess.run(
+            ["callgrind_control", "--dump", *pids], check=True, capture_output=True
+        )
 
     def begin(self) -> None:
-        self.control("--dump")
+        self.dump()
         for profile in self.profiles():
             profile.unlink()
 
     def profiles(self) -> list[Path]:
         """A node's last profile stays empty until the node exits."""
-        return [path for path in sorted(self.directory.iterdir()) if path.stat().st_size]
+        return [
+            path for path in sorted(self.directory.iterdir()) if path.stat().st_size
+        ]
 
     def settle(self, count: int) -> None:
-        self.members[0].cli("cluster", "wait", "--nodes", count, timeout=TIMEOUT_SECONDS)
+        self.members[0].cli(
+            "cluster", "wait", "--nodes", count, timeout=TIMEOUT_SECONDS
+        )
 
     def start(self, *nodes: Node) -> None:
         for node in nodes:
@@ -106,6 +136,13 @@ class Cluster:
             node.start()
         for node in nodes:
             node.wait_ready(TIMEOUT_SECONDS)
+
+    def restart(self) -> None:
+        nodes = self.living()
+        for node in nodes:
+            node.stop()
+        self.start(*nodes)
+        self.settle(len(nodes))
 
     def bring_back(self, missed: int) -> int:
         self.begin()
@@ -135,11 +172,13 @@ class Cluster:
         self.begin()
         found: set[str] = set()
         cursor = None
-        with self.members[0].connect() as connection:
-            while cursor != "0":
-                cursor, keys = connection.call("SCAN", cursor or 0, "MATCH", "*777", "COUNT", 10**4)
-                found.update(keys)
-        assert len(found) == len(range(777, self.keys, 1000)), f"SCAN found {len(found)} keys"
+        while cursor != "0":
+            command = ("SCAN", cursor or 0, "MATCH", "*777", "COUNT", 10_000)
+            [(cursor, keys)] = send(self.members[0], command)
+            found.update(keys)
+        assert len(found) == len(range(777, self.keys, 1000)), (
+            f"SCAN found {len(found)} keys"
+        )
         return self.keys
 
     def join(self) -> int:
@@ -149,28 +188,24 @@ class Cluster:
         self.start(self.nodes[3])
         self.settle(4)
         # Partitions differ a little in size.
-        wait_written(self.members, before + moved * 19 // 20)
+        wait_written(self.members, before + moved * 9 // 10)
         return moved
 
     def remove(self) -> int:
         self.begin()
         leaving = self.nodes[3]
-        self.members[0].cli("cluster", "remove", leaving.name, "--yes", timeout=TIMEOUT_SECONDS)
+        self.members[0].cli(
+            "cluster", "remove", leaving.name, "--yes", timeout=TIMEOUT_SECONDS
+        )
         leaving.process.wait(TIMEOUT_SECONDS)
         self.settle(3)
         return self.keys * 3 // 4
 
     def flush(self) -> int:
-        for node in self.members:
-            node.stop()
-        self.start(*self.members)
-        self.settle(3)
         self.begin()
-        with self.members[0].connect() as connection:
-            connection.socket.settimeout(TIMEOUT_SECONDS)
-            connection.call("FLUSHDB", "SYNC")
-            wait_written(self.members, 0)
-            assert connection.call("DBSIZE") == 0, "FLUSHDB left keys"
+        send(self.members[0], ("FLUSHDB", "SYNC"))
+        wait_written(self.members, 0)
+        assert send(self.members[0], ("DBSIZE",)) == [0], "FLUSHDB left keys"
         return self.keys
 
 
@@ -195,12 +230,18 @@ def measure(binary: str, options: argparse.Namespace) -> Iterator[tuple[str, Row
     ):
         cluster = Cluster(nodes, Path(path), options.keys)
         for name in (name for name in OPERATIONS if name in wanted):
+            if options.restart and cluster.living():
+                cluster.restart()
             keys = OPERATIONS[name](cluster)
-            cluster.control("--dump")
+            cluster.dump()
             profiles = cluster.profiles()
             for number, profile in enumerate(profiles if options.profiles else []):
-                shutil.copy(profile, options.profiles / f"{Path(binary).name}-{name}-{number}")
-            instructions = sum(read_profile(profile).instructions for profile in profiles)
+                shutil.copy(
+                    profile, options.profiles / f"{Path(binary).name}-{name}-{number}"
+                )
+            instructions = sum(
+                read_profile(profile).instructions for profile in profiles
+            )
             yield name, {"instructions": round(instructions / keys)}
 
 
@@ -209,11 +250,22 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument("--keys", type=int, default=8000, help="the budgets are for the default")
-    parser.add_argument("--only", action="append", choices=OPERATIONS, help="may be repeated")
-    parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
+    parser.add_argument(
+        "--keys", type=int, default=8000, help="the budgets are for the default"
+    )
+    parser.add_argument(
+        "--only", action="append", choices=OPERATIONS, help="may be repeated"
+    )
+    parser.add_argument(
+        "--restart", action="store_true", help="empty the caches for each row"
+    )
+    parser.add_argument(
+        "--profiles", type=Path, help="a directory for Callgrind's files"
+    )
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
-    parser.add_argument("--record", action="store_true", help="make these counts the budgets")
+    parser.add_argument(
+        "--record", action="store_true", help="make these counts the budgets"
+    )
     options = parser.parse_args()
     if options.keys < 1000:
         parser.error("--keys must be at least 1000")
@@ -225,7 +277,9 @@ def main() -> None:
         for name, row in measure(binary, options):
             print(f"| {binary} | {name} | {row['instructions']:,} |", flush=True)
             if options.check:
-                failures += [f"{name} takes {excess}" for excess in excesses(row, budgets[name])]
+                failures += [
+                    f"{name} takes {excess}" for excess in excesses(row, budgets[name])
+                ]
             if options.record:
                 budgets[name] = row
                 BUDGETS.write_text(json.dumps(budgets, indent=2) + "\n")
