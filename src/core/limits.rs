@@ -68,8 +68,9 @@ pub const TRANSACTION_STEPS_MAX: u64 = 20_000_000;
 /// times that work. That is enough for about a million members of a sorted set.
 pub(crate) const BULK_COMMANDS_MAX: usize = 16;
 /// The memory from which a read of collections is large, counting 64 bytes for each element and
-/// three times its size. It gets the time of a large script, and is not repeated on another
-/// replica. One that would need more than the node has for data is refused.
+/// four times its size. It gets the time of a large script, and is not repeated on another
+/// replica. A read or copy of over 16 MiB is refused if it would need more than half of the node's
+/// memory for data; a copy needs six times its size.
 pub(crate) const LARGE_READ_BYTES: usize = 16 * 1024 * 1024;
 /// Memory for the keys of a bucket that a transaction or script lists, in bytes. A key takes 100
 /// bytes besides its name. Across partitions only matching keys count, up to half of a shard's

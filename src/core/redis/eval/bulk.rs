@@ -12,8 +12,10 @@ use crate::redis::commands::Command;
 /// The memory of an element that is read, besides its contents, in bytes.
 const ELEMENT_BYTES: usize = 64;
 /// How often a node holds the bytes of a collection that it returns, and of one that it copies.
-const READ_COPIES: usize = 3;
+const READ_COPIES: usize = 4;
 const WRITE_COPIES: usize = 6;
+/// One command may take one part in this many of the node's memory for data.
+const MEMORY_SHARE: usize = 2;
 
 /// What one run may read in bulk, and what it has read.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,8 @@ impl BulkBudget {
     /// must end, so that its leader can announce a large one.
     pub(crate) fn admit_read(&mut self, elements: usize, bytes: usize) -> Result<bool, Fault> {
         let needed = ELEMENT_BYTES * elements + READ_COPIES * bytes;
-        if needed > LARGE_READ_BYTES {
+        // Any node must be able to return the longest value.
+        if elements != 1 && ELEMENT_BYTES * elements + bytes > BATCH_BYTES_MAX {
             self.check_memory(needed)?;
         }
         self.read_bytes = self.read_bytes.saturating_add(needed);
@@ -65,11 +68,11 @@ impl BulkBudget {
     }
 
     fn check_memory(&self, needed: usize) -> Result<(), Fault> {
-        let memory = self.memory;
+        let memory = self.memory / MEMORY_SHARE;
         if needed > memory {
             return Err(aborted(format!(
-                "the command needs about {needed} bytes of memory, and memory_bytes leaves the \
-                 node {memory} for data"
+                "the command needs about {needed} bytes of memory, and memory_bytes allows it \
+                 {memory}"
             )));
         }
         Ok(())

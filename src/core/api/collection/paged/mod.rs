@@ -62,6 +62,8 @@ pub(crate) use travel::{PageRecords, PageWrites, pages_for_reader};
 
 /// The number of the first page below the roots. The anchor is 0, and the roots follow it.
 const FIRST_PAGE: u64 = 1 + TREES_MAX as u64;
+/// A longer range loads all its pages first, so that a cold one wastes no copying.
+const LONG_RANGE_PAIRS: usize = 4_096;
 
 /// Reads a page; `None` if there is no such record.
 pub(crate) type PageSource<'a> = dyn FnMut(PageId) -> Result<Option<StoredPage>, Miss> + 'a;
@@ -182,7 +184,11 @@ impl Paged {
         tree: Tree,
         ranks: Range<usize>,
     ) -> Result<Vec<Pair>, Miss> {
-        let mut pairs = Vec::with_capacity(self.clamp(tree, ranks.clone()).len());
+        let count = self.clamp(tree, ranks.clone()).len();
+        if count > LONG_RANGE_PAIRS {
+            self.visit_tree(source, tree, ranks.clone(), &mut |_, _| {})?;
+        }
+        let mut pairs = Vec::with_capacity(count);
         let mut read = |leaf: &Page, cells: Range<usize>| leaf.append_pairs(cells, &mut pairs);
         self.visit_tree(source, tree, ranks, &mut read)?;
         Ok(pairs)

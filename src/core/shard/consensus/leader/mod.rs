@@ -30,7 +30,7 @@ use super::commands::Deletions;
 use super::env::Env;
 use super::log::Replica;
 use crate::causality::NodeId;
-use crate::limits::BATCH_KEYS_MAX;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::consensus::{
@@ -93,9 +93,12 @@ impl Leader {
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
     ) -> Result<(), Resign> {
-        if !self.replies.is_empty()
-            && self.newest_entry().is_some_and(|entry| entry.items.len() > BATCH_KEYS_MAX)
-        {
+        // A few large values have been announced with their request.
+        let is_busy = self.requests.large_scripts.is_busy(env.now());
+        let is_large = |entry: &LogEntry| {
+            entry.items.len() > BATCH_KEYS_MAX || is_busy && entry.bytes() > BATCH_BYTES_MAX
+        };
+        if !self.replies.is_empty() && self.newest_entry().is_some_and(is_large) {
             self.requests.large_scripts.stay_busy(env, self.proposer.term.ballot);
         }
         self.check_leadership(env, replica)?;
