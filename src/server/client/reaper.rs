@@ -12,11 +12,11 @@
 //! last replies.
 //!
 //! * Above half of `client_bytes_max`, the node applies backpressure. It reads only from
-//!   connections that hold at most 4 KiB, 4 KiB and one request at a time. A thread that is within
+//!   connections that hold at most 4 KiB, 4 KiB and one command at a time. A thread that is within
 //!   its share of that half is exempt.
 //! * Connections that hold more and have stalled for a second then lose that memory, largest first.
 //!   A partial request is answered with `overloaded`, an open transaction fails at EXEC, and the
-//!   connection stays open. A client that reads no replies is disconnected.
+//!   connection stays open. A client that reads under 512 KiB a second is disconnected.
 //! * A large write counts as twice its size until it is answered. Under backpressure, each thread
 //!   lets one large request arrive at a time. The others wait their turn, and do not count as
 //!   stalled while large writes keep arriving, at a megabyte in three seconds or faster.

@@ -9,6 +9,9 @@ use peerage_core::config::Config;
 use peerage_core::limits::{PRESSURE_STALL_MS, SLOW_BYTES_PER_MS};
 use peerage_core::time::Mono;
 
+/// A client that reads so many bytes within `PRESSURE_STALL_MS` is not stalled.
+const READING_BYTES: u64 = 512 * 1024;
+
 /// The client timeouts, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
@@ -61,6 +64,8 @@ pub(crate) struct TimeoutState {
     partial: Option<Since>,
     /// When unread replies were first seen.
     unread: Option<Since>,
+    /// Like `unread`, but restarted whenever the client has read `READING_BYTES`.
+    reading: Option<Since>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +105,7 @@ impl Overdue {
 impl TimeoutState {
     /// The state of a connection opened at `now`.
     pub(crate) fn new(now: Mono) -> Self {
-        Self { opened: now, calls: 0, partial: None, unread: None }
+        Self { opened: now, calls: 0, partial: None, unread: None, reading: None }
     }
 
     /// Updates the state from a sample, and returns the timeout that was exceeded, if any.
@@ -119,6 +124,9 @@ impl TimeoutState {
         self.unread = activity
             .is_unread
             .then(|| self.unread.unwrap_or(Since { at: now, bytes: activity.sent_bytes }));
+        let bytes = activity.sent_bytes;
+        let kept = self.reading.filter(|since| bytes < since.bytes + READING_BYTES);
+        self.reading = activity.is_unread.then(|| kept.unwrap_or(Since { at: now, bytes }));
         let age_ms = now.ms_since(self.opened);
         let is_overdue = |since: Option<Since>, bytes: u64, allowed_ms: u64| {
             since.is_some_and(|since| {
@@ -142,7 +150,7 @@ impl TimeoutState {
 
     /// Whether the connection has been stalled long enough to be closed under memory pressure.
     pub(crate) fn is_stalled(&self, now: Mono) -> bool {
-        [self.partial, self.unread]
+        [self.partial, self.reading]
             .into_iter()
             .flatten()
             .any(|since| now.ms_since(since.at) >= PRESSURE_STALL_MS)
@@ -234,6 +242,18 @@ mod tests {
         // The client drains its replies periodically, which restarts the timeout.
         let slow = |ms| Activity { is_unread: ms % 1_500 != 0, calls: ms, ..QUIET };
         assert_eq!(overdue_at(slow), None);
+    }
+
+    #[test]
+    fn a_client_that_keeps_reading_a_long_reply_is_not_stalled() {
+        for (bytes_per_ms, is_stalled) in [(1_024, false), (SLOW_BYTES_PER_MS, true)] {
+            let mut watch = TimeoutState::new(Mono(0));
+            for ms in (0..=5_000).step_by(250) {
+                let activity = Activity { is_unread: true, sent_bytes: ms * bytes_per_ms, ..QUIET };
+                watch.check_timeouts(Mono(0).plus_ms(ms), activity, TIMEOUTS);
+            }
+            assert_eq!(watch.is_stalled(Mono(0).plus_ms(5_000)), is_stalled);
+        }
     }
 
     #[test]
