@@ -81,8 +81,10 @@ impl Heartbeats {
     }
 
     fn pause(&mut self, io: &mut Io<'_>, index: usize) {
-        let (client, mean_us) = (self.connections.start + index, step_us(io.env).max(PAUSE_US_MIN));
-        let pause_us = io.env.rng_now(Family::Wire, client, 5).random_range(0..=2 * mean_us);
+        let (client, unit_us) = (self.connections.start + index, step_us(io.env).max(PAUSE_US_MIN));
+        // A quick counter would already wait for the lock when the transaction reads.
+        let steps = if index == COUNTER && !self.trial.only_reads { 12 } else { 2 };
+        let pause_us = io.env.rng_now(Family::Wire, client, 5).random_range(0..=steps * unit_us);
         self.states[index] = State::PausingUntil(io.env.now_us + pause_us);
         io.env.schedule(pause_us, SimEvent::Client { client });
     }
