@@ -552,6 +552,8 @@ pub(crate) const LOG_DELETIONS_MAX: usize = 65_536;
 /// How long the coordinator of a small transaction across partitions may be silent, in
 /// milliseconds. Then other nodes finish or abort the transaction, and free its keys.
 pub(crate) const INTENT_PATIENCE_MS: u32 = 750;
+/// How long a transaction may lock a key before health checks report that, in milliseconds.
+pub(crate) const LOCK_OVERDUE_MS: u64 = 5_000;
 /// Most transactions across partitions that share one commit. Further ones take the next.
 pub(crate) const GROUP_MEMBERS_MAX: usize = 256;
 /// Most keys that those transactions name together.

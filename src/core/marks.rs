@@ -193,6 +193,7 @@ pub const NAMES: &[&str] = &[
     "a reader gave up its lock for a write",
     "a replica applied an intent for its coordinator",
     "a replica aborted a transaction across partitions",
+    "a replica heard that the owner of a lock was gone",
     "a command waited for a transaction across partitions",
     "a transaction across partitions waited for its keys",
     "scripts of several clients shared a commit",

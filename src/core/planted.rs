@@ -489,6 +489,8 @@ bugs! {
     CommitBeforePrepare = "commit-before-prepare",
     /// An old intent is dropped without asking its home.
     IntentTimesOut = "intent-times-out",
+    /// A node never says that the owner of a lock is gone, as after a restart.
+    LockOutlivesOwner = "lock-outlives-owner",
     /// The value of an intent takes the time at which it is applied as its timestamp.
     FreshTimestamp = "fresh-timestamp",
     /// The keys of an intent are not checked again once they are locked.

@@ -5,7 +5,7 @@
 //! process that is paused as a whole has no stuck thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use peerage_core::api::Capability;
@@ -51,7 +51,7 @@ struct ShardHealth {
     /// The newest durable put, while a later one waits too long for the disk.
     disk_wait: Watchdog,
     /// The bits of the conditions in its last status.
-    conditions: AtomicU8,
+    conditions: AtomicU16,
     fill_per_mille: AtomicU64,
     is_out_of_memory: AtomicBool,
 }

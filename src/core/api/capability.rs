@@ -197,6 +197,8 @@ pub enum Capability {
     RollbackReports,
     /// A voter that has lost its promises answers a ballot that needs every acceptor.
     UnanimousBallots,
+    /// Replicas ask whether the owner of a lock is gone, and name it to the readers that it delays.
+    LockOwners,
     /// A replica that has lost its locks treats every key as locked until it has recovered them.
     UntimedLockRecovery,
     /// Plain writes cannot invalidate what a transaction has read under its locks, and a write can
@@ -301,6 +303,7 @@ impl Capability {
             | Self::RollbackReports
             | Self::LockedReads
             | Self::UnanimousBallots
+            | Self::LockOwners
             | Self::UntimedLockRecovery => 6,
         }
     }

@@ -70,7 +70,7 @@ pub struct Fetched {
 /// Names one attempt at a transaction. The next attempt begins only when this one cannot commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AttemptId {
-    /// When the transaction began, with a random serial. The older one wins a conflict.
+    /// When the transaction began, with its owner's serial. The older one wins a conflict.
     pub(crate) age: Arrival,
     /// Counts from 0.
     pub(crate) number: u32,

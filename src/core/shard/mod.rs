@@ -31,7 +31,7 @@ pub(crate) use consensus::HeldDecisions;
 pub use consensus::{AcceptedEntry, ShownRound};
 pub use dispatch::direct::{Declined, Direct};
 pub(crate) use dispatch::invariants::ShardCheck;
-pub use dispatch::review::ShardStatus;
+pub use dispatch::review::{ShardLocksExt, ShardStatus};
 pub use dispatch::{Shard, ShardConfig};
 pub use features::changes::{FeedBarrier, resetting_cursor, summarize_cursor};
 pub(crate) use features::forecast::{Forecast, Shortage};
@@ -45,6 +45,7 @@ pub use protocol::consensus::{Envelope, EnvelopeExt};
 pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
 pub use protocol::listing::ListingMessage;
+pub use protocol::owners::Owner as LockOwner;
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::survey::SurveyMessage;
 pub use protocol::tracking::TrackingMessage;
@@ -54,6 +55,7 @@ pub use protocol::{
     ShardId, Stamp, TOKEN_TOMBSTONE_BUCKET, Ticket, UNDO_BUCKET, message,
 };
 pub(crate) use replica::partition::invariants::Stored;
+pub use replica::partition::locks::LockingIntent;
 pub use replica::{
     Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Records, StoredVote, Table,
 };

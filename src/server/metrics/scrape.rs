@@ -280,6 +280,12 @@ fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&
     out.gauge("peerage_failing", help, readiness.failure.is_some());
     let is_stalled = gauges.conditions().has(Condition::LogStalled);
     out.gauge("peerage_log_stalled", "1 while a consensus log does not answer.", is_stalled);
+    let is_overdue = gauges.conditions().has(Condition::LockOverdue);
+    out.gauge(
+        "peerage_lock_overdue",
+        "1 while a transaction has locked a key for too long.",
+        is_overdue,
+    );
     let is_stuck = gauges.conditions().has(Condition::ShardStuck);
     out.gauge("peerage_shard_stuck", "1 while a shard thread does not run.", is_stuck);
     let peers = view.members.values().map(|member| (member.name.as_str(), member.reachable));

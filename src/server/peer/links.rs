@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -76,8 +76,8 @@ pub(crate) struct Link {
     /// The version of the peer protocol that its two ends agreed on.
     pub(crate) protocol: u8,
     /// The bits of the conditions last sent to the peer, and last received from it.
-    pub(crate) conditions_sent: AtomicU8,
-    pub(crate) conditions_received: AtomicU8,
+    pub(crate) conditions_sent: AtomicU16,
+    pub(crate) conditions_received: AtomicU16,
     pub(crate) usage: PeerUsage,
     /// The cluster secret that the peer proved in the handshake.
     pub(crate) secret: Option<peerage_core::cluster::Secret>,
@@ -292,8 +292,8 @@ impl Link {
             lane,
             dialer,
             protocol,
-            conditions_sent: AtomicU8::new(0),
-            conditions_received: AtomicU8::new(0),
+            conditions_sent: AtomicU16::new(0),
+            conditions_received: AtomicU16::new(0),
             usage: PeerUsage::default(),
             secret: None,
             other_site: None,

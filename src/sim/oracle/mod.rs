@@ -69,6 +69,7 @@
 //!   and writes at `quorum`; a healthy and fast cluster fails none of them.
 //! * SP3, SP4: such a transaction undoes no write at `one`, and leaves no intent or decision.
 //! * SP5: a backup at a cut has each such transaction whole or not at all.
+//! * SP7: once majorities are back, no lock outlives its owner by more than 3 s.
 //! * SP9: a script lists the keys that earlier scripts have left, with its own changes.
 //! * CT1: commands from the whole table answer as in a serial run, also in `MULTI` and scripts.
 //! * U1, U2: a subscriber gets only what was published, at most once; a message reaches as many
@@ -144,6 +145,7 @@ mod history;
 pub(crate) mod late_replies;
 pub(crate) mod ledger;
 pub(crate) mod linearizability;
+pub(crate) mod lock_lifetime;
 pub(crate) mod majority;
 pub(crate) mod order;
 pub(crate) mod ordered;

@@ -29,6 +29,7 @@ const OF_PROGRESS: &[&str] = &[
     "R4",
     "SP2",
     "SP4",
+    "SP7",
     "V",
     "W5",
     "Z2",

@@ -74,6 +74,7 @@ pub(crate) fn close(world: &mut World) -> Account {
         ("SP3", books.checked.contains("SP3")),
         ("SP4", truth.ordered.has_seen_intents),
         ("SP5", extras.spanning > 0 && is_causal),
+        ("SP7", books.checked.contains("SP7")),
         ("SP9", books.checked.contains("SP9")),
         ("CT1", extras.commands > 0),
         ("X1 X2 X4", extras.mergers > 0 && is_causal),

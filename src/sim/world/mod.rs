@@ -23,6 +23,7 @@ use crate::machines::process::{Effect, Shards};
 use crate::machines::{Env, Family, Hosts, Process, SimEvent};
 use crate::oracle::catch_up::{self, CatchUp};
 use crate::oracle::cluster::{levels, ring_watch};
+use crate::oracle::lock_lifetime::LockLifetimes;
 use crate::oracle::repairs::on_repair;
 use crate::oracle::write_observer::WriteObserver;
 use crate::oracle::{GroundTruth, Layouts, Promises, durable_output, quorums, recovery, rollbacks};
@@ -63,6 +64,7 @@ pub struct World {
     pub(crate) layouts: Layouts,
     /// The node that has just started, until it has caught up or something else happens.
     pub(crate) catch_up: Option<CatchUp>,
+    lock_lifetimes: LockLifetimes,
     /// If set, the run stops as soon as this invariant is violated.
     pub(crate) wanted: Option<&'static str>,
     /// Number of violations already in the trace.
@@ -98,6 +100,7 @@ impl World {
             promises: Promises::default(),
             layouts: Layouts::default(),
             catch_up: None,
+            lock_lifetimes: LockLifetimes::default(),
             wanted: None,
             violations_noted: 0,
             effects: Vec::new(),
@@ -117,6 +120,7 @@ impl World {
             self.truth.history.now_us = self.env.now_us;
             self.dispatch(event);
             self.end_undetectable_clone();
+            self.lock_lifetimes.observe(&mut self.env, &mut self.truth, &self.hosts);
             self.note_violations();
         }
         self.env.trace.resume(None);

@@ -3,11 +3,15 @@
 //! A request waits only for the locks that existed when it arrived. A later transaction is ordered
 //! after the request, so a key that is never free starves no plain request.
 
+use std::collections::BTreeMap;
+
 use smallvec::SmallVec;
 
+use super::OperationId;
 use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::{CallId, Message, Seq};
 use crate::shard::replica::{Keys, Partition, Partitions};
 use crate::time::Mono;
@@ -19,6 +23,15 @@ pub(crate) struct HeldRequests {
     /// When to recheck the requests, unless a put releases a lock sooner.
     pub(crate) deadline: Option<Mono>,
     pub(crate) next_inquiry: Mono,
+    /// The operations of this shard whose reads a replica holds back.
+    pub(crate) notices: BTreeMap<OperationId, LockNotice>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LockNotice {
+    pub(crate) replica: NodeId,
+    pub(crate) owner: Owner,
+    pub(crate) until: Mono,
 }
 
 #[derive(Debug)]
@@ -27,6 +40,7 @@ pub(crate) struct Held {
     pub(crate) request: HeldRequest,
     pub(crate) waits: Waits,
     pub(crate) since: Mono,
+    pub(crate) next_notice: Mono,
     pub(crate) deadline: Deadline,
     /// When the read that precedes a write stops waiting for transactions that only read.
     pub(crate) preempts_at: Option<Mono>,
@@ -62,6 +76,11 @@ impl Wait {
     /// Whether this wait is for a lock that the replica knows.
     pub(crate) fn has_lock(&self) -> bool {
         self.upto.is_some()
+    }
+
+    /// The owner of the intent that this wait is for, if there is one.
+    pub(crate) fn owner(&self, partitions: &Partitions) -> Option<Owner> {
+        partitions.owned(self.partition)?.locks.owner_of(self.keys)
     }
 
     fn goes_on(&mut self, owned: &Partition, are_known: bool) -> bool {

@@ -197,6 +197,11 @@ impl Operations {
         Some((id, operation))
     }
 
+    /// Whether the operation that made this call is still waiting.
+    pub(crate) fn has_caller(&self, call: CallId) -> bool {
+        call.shard() == self.shard && self.running.contains_key(&OperationId::of_call(call).0)
+    }
+
     /// When the next timer is due.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.timers.first().map(|&(wake, _)| wake)

@@ -187,6 +187,17 @@ impl Consensus {
         }
     }
 
+    /// Has the finisher watch the partitions whose ledgers have brought their first intent.
+    pub(crate) fn watch_locked(&mut self, cx: &mut Context<'_>) {
+        while let Some(partition) = cx.partitions.newly_locked.pop() {
+            self.client.finisher.watch(partition, cx.now.mono);
+        }
+    }
+
+    pub(crate) fn has_overdue_lock(&self, cx: &Context<'_>) -> bool {
+        self.client.finisher.has_overdue_lock(cx)
+    }
+
     /// Takes the next log that has something to do in this turn.
     pub(crate) fn take_due(&mut self) -> Option<PartitionId> {
         self.due.pop()
@@ -237,6 +248,9 @@ impl Consensus {
         let partition = envelope.partition;
         if let Body::Done { call, result } = envelope.body {
             return client::on_answer(cx, &mut self.client, from, call, result);
+        }
+        if let Body::Owner(message) = envelope.body {
+            return self.client.finisher.owners.on_message(cx, from, message);
         }
         if matches!(envelope.body, Body::AskRingEpoch) {
             let body = Body::RingEpoch(cx.view.ring_epoch());

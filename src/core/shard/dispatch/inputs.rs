@@ -124,6 +124,7 @@ impl Features {
         self.run_loopback(cx);
         self.run_consensus(cx);
         if std::mem::take(&mut cx.partitions.has_unlocked) {
+            self.consensus.watch_locked(cx);
             self.release_held(cx);
         }
         self.run_evictor(cx);

@@ -233,7 +233,9 @@ impl Shard {
             || self.features.observers.notifier.has_work(self.shared.loopback.durable())
             || self.features.consensus.has_work()
             || !self.shared.partitions.torn.is_empty()
-            || self.shared.partitions.has_unlocked && !self.shared.held.queue.is_empty()
+            || self.shared.partitions.has_unlocked
+                && !(self.shared.held.queue.is_empty()
+                    && self.shared.partitions.newly_locked.is_empty())
     }
 
     /// Runs background jobs for at most `units` records.

@@ -2,8 +2,10 @@
 
 use super::Shard;
 use crate::causality::NodeId;
-use crate::hash::{BucketId, Token};
+use crate::hash::{BucketId, PartitionId, Token};
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::{Output, Seq};
+use crate::shard::replica::partition::locks::LockingIntent;
 use crate::shard::replica::{Condition, Duty, Table};
 use crate::time::{Mono, Now};
 
@@ -13,6 +15,7 @@ pub struct ShardStatus {
     /// The conditions that hold for any of its replicas, except those that the ring reports.
     pub(crate) conditions: Vec<Condition>,
     pub(crate) has_stalled_log: bool,
+    pub(crate) has_overdue_lock: bool,
     /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
     /// While a put waits too long for the disk: the newest durable put, and when the wait began.
@@ -50,7 +53,23 @@ impl Shard {
                 .chain(outdated)
                 .collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
+            has_overdue_lock: self.features.consensus.has_overdue_lock(&cx),
             disk_wait: cx.stalled_since().map(|since| (cx.loopback.durable(), since)),
         }
+    }
+}
+
+#[easy_ext::ext(ShardLocksExt)]
+pub impl Shard {
+    /// The intents that lock keys at this shard. O(partitions).
+    fn locking_intents(&self) -> Vec<(PartitionId, LockingIntent)> {
+        let all = self.shared.partitions.iter();
+        all.flat_map(|owned| owned.locks.intents().map(move |intent| (owned.id(), intent)))
+            .collect()
+    }
+
+    /// Whether this shard of the owner's node still coordinates the owner's transaction.
+    fn runs(&self, owner: Owner) -> bool {
+        self.shared.operations.has_caller(owner.call())
     }
 }

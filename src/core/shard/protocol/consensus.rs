@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::owners::OwnerMessage;
 use super::steps::Step;
 use super::{CallId, Copies, ReplicaItem, Route};
 use crate::api::transaction::Arrival;
@@ -144,6 +145,8 @@ pub(crate) enum Body {
     GuardEnded(GuardId),
     /// A `Submit` of a write whose earlier attempts have taken `waited_ms`.
     Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Job },
+    /// A message about the owner of a lock. It concerns no log, and needs feature level 6.
+    Owner(OwnerMessage),
 }
 
 /// Names the guard of a round. A later round has a greater id.
@@ -363,6 +366,7 @@ pub impl Envelope {
             Body::NeedsValues => "log value request",
             Body::Guarded(..) => "log guarded round",
             Body::GuardEnded(_) => "log guard end",
+            Body::Owner(_) => "lock owner",
         }
     }
 }

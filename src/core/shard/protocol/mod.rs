@@ -12,6 +12,7 @@ mod io;
 pub(crate) mod ledger;
 pub(crate) mod listing;
 pub mod message;
+pub(crate) mod owners;
 pub(crate) mod relay;
 pub(crate) mod ring;
 mod scripts;

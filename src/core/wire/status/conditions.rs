@@ -14,15 +14,16 @@ pub enum Condition {
     ClockWrong,
     LogStalled,
     DataOutdated,
+    LockOverdue,
 }
 
 /// A set of conditions, one bit each. Bits that this version does not know are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Conditions(pub u8);
+pub struct Conditions(pub u16);
 
 impl Condition {
     /// The worst comes first.
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::ShardStuck,
         Self::DiskStalled,
         Self::DiskFull,
@@ -31,6 +32,7 @@ impl Condition {
         Self::ClockWrong,
         Self::DiskSlow,
         Self::LogStalled,
+        Self::LockOverdue,
     ];
 
     /// Its name in STATUS and in the log.
@@ -44,6 +46,7 @@ impl Condition {
             Self::ClockWrong => "clock_wrong",
             Self::LogStalled => "log_stalled",
             Self::DataOutdated => "data_outdated",
+            Self::LockOverdue => "lock_overdue",
         }
     }
 
@@ -58,6 +61,7 @@ impl Condition {
             Self::ClockWrong => ("the clock is wrong", "keys expire at the wrong time"),
             Self::LogStalled => ("a consensus log is stalled", "its commands fail"),
             Self::DataOutdated => ("the data directory is an old copy", "no write is led"),
+            Self::LockOverdue => ("a transaction's lock is overdue", "requests for its keys wait"),
         };
         format!("{cause} on {place}, so {effect} there")
     }
@@ -75,6 +79,7 @@ impl Condition {
                 "start or remove the nodes that cannot be reached"
             }
             Self::LogStalled => "check the disks of the replicas, and the links between them",
+            Self::LockOverdue => "bring back a majority of every partition",
         }
     }
 
@@ -89,6 +94,7 @@ impl Condition {
             Self::ClockWrong => "keys expire on time again",
             Self::LogStalled => "no consensus log is stalled any more",
             Self::DataOutdated => "no replica is outdated any more",
+            Self::LockOverdue => "no lock is overdue any more",
         }
     }
 
@@ -100,12 +106,12 @@ impl Condition {
             Self::DiskStalled | Self::ShardStuck => Some(ReplicaCondition::Stalled),
             Self::ClockWrong => Some(ReplicaCondition::SuspectClock),
             Self::DataOutdated => Some(ReplicaCondition::Outdated),
-            Self::DiskSlow | Self::LogStalled => None,
+            Self::DiskSlow | Self::LogStalled | Self::LockOverdue => None,
         }
     }
 
     /// Its bit in the peer protocol.
-    fn bit(self) -> u8 {
+    fn bit(self) -> u16 {
         match self {
             Self::DiskFull => 1,
             Self::OutOfMemory => 2,
@@ -115,6 +121,7 @@ impl Condition {
             Self::ClockWrong => 32,
             Self::LogStalled => 64,
             Self::DataOutdated => 128,
+            Self::LockOverdue => 256,
         }
     }
 }
@@ -124,14 +131,20 @@ impl Conditions {
     pub fn of(status: &ShardStatus) -> Self {
         let holds =
             |it: Condition| it.of_replicas().is_some_and(|it| status.conditions.contains(&it));
-        let own = Self::default().with(Condition::LogStalled, status.has_stalled_log);
+        let own = Self::default()
+            .with(Condition::LogStalled, status.has_stalled_log)
+            .with(Condition::LockOverdue, status.has_overdue_lock);
         Condition::ALL.into_iter().fold(own, |all, it| all.with(it, holds(it)))
     }
 
     /// Those that a version of the peer protocol has.
     #[must_use]
     pub fn known_in(self, protocol: u8) -> Self {
-        if protocol >= 5 { self } else { Self(self.0 & 0b1111) }
+        match protocol {
+            ..=4 => Self(self.0 & 0x0f),
+            5 => Self(self.0 & 0xff),
+            6.. => self,
+        }
     }
 
     /// Whether clients and conversions should avoid the node. Memory fills and frees too often for

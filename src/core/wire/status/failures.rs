@@ -67,8 +67,13 @@ impl Failure {
         let forecast = Forecast::new(view, layout, &has);
         let mut known = Evidence { view, layout, gauges, conditions: &conditions, forecast };
         let is_available = known.serves_available();
-        let general =
-            [known.node(), known.majorities(is_available), known.logs(is_available), known.clock()];
+        let general = [
+            known.node(),
+            known.majorities(is_available),
+            known.logs(is_available),
+            known.clock(),
+            known.locks(),
+        ];
         let of_buckets = layout.buckets.by_name().into_keys().map(|name| known.bucket(&name));
         general.into_iter().chain(of_buckets).flatten().min_by_key(|it| !it.is_unready)
     }
@@ -137,6 +142,13 @@ impl Evidence<'_> {
             None => return None,
         };
         Some(Failure::new(LOG_COMMANDS, &reason, is_unready && !is_local && !is_available))
+    }
+
+    /// A locked key fails through every node alike, so this node stays ready.
+    fn locks(&self) -> Option<Failure> {
+        self.holds_anywhere(Condition::LockOverdue).then(|| {
+            Failure::new("requests for locked keys", "a transaction has not finished", false)
+        })
     }
 
     /// A coordinator hides expired values by its own clock, whichever replicas have answered.

@@ -4,7 +4,7 @@
 //! independent atomic, so an answer is not a consistent snapshot.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fsyncs::Fsyncs;
@@ -83,7 +83,7 @@ pub struct Gauges {
     /// The memory that the fullest shard cannot give up, in percent of its budget.
     memory_fill_percent: AtomicU64,
     /// The bits of this node's [`Conditions`].
-    conditions: AtomicU8,
+    conditions: AtomicU16,
     /// The conditions that other members have reported over links that are still up.
     member_conditions: Mutex<BTreeMap<NodeId, Conditions>>,
     /// The state of the search index.

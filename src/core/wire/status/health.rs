@@ -279,6 +279,7 @@ mod tests {
         assert_eq!(verdict(&[(2, DiskFull)]), ("degraded", false));
         assert_eq!(verdict(&[(2, DiskFull), (3, OutOfMemory)]), ("degraded", true));
         assert_eq!(verdict(&[(2, DiskStalled), (3, ShardStuck)]), ("unavailable", true));
+        assert_eq!(verdict(&[(1, Condition::LockOverdue)]), ("degraded", true));
         assert_eq!(verdict(&[(2, LogStalled)]), ("degraded", true));
         assert_eq!(verdict(&[(1, LogStalled)]), ("unavailable", true));
         let summary = judge(&[(1, DiskFull), (2, DiskFull)], None).summary;

@@ -497,6 +497,10 @@ impl Process {
         Some((shard.ring_epoch(), shard.ready_clock(id)?))
     }
 
+    pub(crate) fn running_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.running.iter().flat_map(|running| &running.lanes).map(|lane| lane.worker.shard())
+    }
+
     /// Handles bytes from a peer. Returns `false` if they are no valid frame, which closes the
     /// link.
     pub(crate) fn on_frame(

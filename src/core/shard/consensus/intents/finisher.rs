@@ -1,23 +1,31 @@
-//! Finishes the transactions whose coordinators have gone silent.
+//! Finishes the transactions whose coordinators have gone silent, or are gone (`owners.rs`).
 //!
 //! Every replica watches its unsettled ledgers. For an intent or a decision that stays too long, it
 //! asks the home and resolves accordingly. The replicas of a partition take turns, but any number
 //! of them may do this at once, beside a coordinator that is only slow.
+//!
+//! The same watch times the locks of each partition, for health checks.
 
 use std::collections::BTreeMap;
 
+use super::owners::Owners;
+use crate::api::Capability;
 use crate::causality::Actor;
+use crate::cluster::Health;
 use crate::hash::PartitionId;
+use crate::limits::LOCK_OVERDUE_MS;
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::submit_step;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Reader};
 use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
 use crate::shard::consensus::log_quorums;
-use crate::shard::protocol::ledger::Ledger;
+use crate::shard::protocol::ledger::{Intent, Ledger};
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::{Action, AttemptId, Home, Resolution, Step, StepReply};
 use crate::shard::protocol::{Copies, Message};
-use crate::shard::replica::Lookup;
+use crate::shard::replica::{Duty, Lookup};
+use crate::shard::view::ShardView;
 use crate::time::Mono;
 
 /// Time between two checks of the ledgers, in milliseconds.
@@ -27,6 +35,8 @@ const TURN_MS: u64 = 400;
 /// How long an unreachable coordinator is awaited for each attempt that it has made, in
 /// milliseconds. It may be slow, and cut off only from this replica.
 const UNREACHABLE_MS: u64 = 250;
+/// A placeholder must last for this many rounds: its own, and the next attempt's read and prepare.
+const PLACEHOLDER_ROUNDS: u64 = 3;
 /// How long a decision stays, in milliseconds. It locks nothing, and a busy log drops it for free.
 const DECISION_MS: u64 = 3_000;
 /// The decision of a large transaction stays this many milliseconds for each partition, because its
@@ -40,17 +50,29 @@ const STARTS_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(crate) struct Finisher {
-    /// When to act on each transaction of each ledger.
-    watched: BTreeMap<PartitionId, BTreeMap<AttemptId, FinishSchedule>>,
+    pub(crate) owners: Owners,
+    watched: BTreeMap<PartitionId, Watch>,
     next_survey: Option<Mono>,
     /// When a ledger was asked for from the disk.
     cold_since: Option<Mono>,
 }
 
+/// A partition that has locks or an unsettled ledger.
+#[derive(Debug, Default)]
+struct Watch {
+    /// When to act on each transaction of the ledger.
+    schedules: BTreeMap<AttemptId, FinishSchedule>,
+    /// The attempt whose locks are the oldest here, and since when they are.
+    oldest_lock: Option<(AttemptId, Mono)>,
+    next_barrier: Mono,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct FinishSchedule {
     first_seen: Mono,
-    next_try: Mono,
+    /// When its owner was found to be gone.
+    orphaned: Option<Mono>,
+    next_try: Option<Mono>,
 }
 
 /// One try at finishing a transaction. If a step fails, a later try starts again.
@@ -71,7 +93,7 @@ impl Finisher {
         self.next_survey
     }
 
-    /// The ledger of a partition may be unsettled.
+    /// A partition may have locks or an unsettled ledger.
     pub(crate) fn watch(&mut self, partition: PartitionId, now: Mono) {
         self.watched.entry(partition).or_default();
         self.next_survey.get_or_insert(now.plus_ms(SURVEY_MS));
@@ -87,61 +109,108 @@ impl Finisher {
             return;
         }
         let mut starts = 0;
-        self.watched.retain(|&partition, schedules| {
+        self.watched.retain(|&partition, watch| {
             let Some(quorums) = log_quorums(cx, partition) else { return false };
+            watch.time_locks(cx, partition);
             let key = Ledger::key(partition.tokens(quorums.partitions));
             match cx.loader.get(cx.table, &key, Reader::Consensus).0 {
                 Lookup::Found(object) => {
                     let ledger = Ledger::of(&object).unwrap_or_default();
-                    start_overdue(cx, partition, &ledger, schedules, &mut starts);
-                    !ledger.is_settled()
+                    watch.start_overdue(cx, partition, &ledger, &mut self.owners, &mut starts);
+                    !ledger.is_settled() || watch.oldest_lock.is_some()
                 }
                 Lookup::Cold => {
                     self.cold_since = Some(now);
                     true
                 }
-                Lookup::Absent | Lookup::Unknown => false,
+                Lookup::Absent | Lookup::Unknown => watch.oldest_lock.is_some(),
             }
         });
         self.next_survey = (!self.watched.is_empty()).then(|| now.plus_ms(SURVEY_MS));
     }
+
+    /// Whether a replica that serves reads has had one lock for too long.
+    pub(crate) fn has_overdue_lock(&self, cx: &Context<'_>) -> bool {
+        let is_overdue = |(_, since)| cx.now.mono.ms_since(since) >= LOCK_OVERDUE_MS;
+        self.watched.iter().any(|(&partition, watch)| {
+            watch.oldest_lock.is_some_and(is_overdue)
+                && cx.partitions.able_to(Duty::ServeReads, partition).is_some()
+        })
+    }
 }
 
-fn start_overdue(
-    cx: &mut Context<'_>,
-    partition: PartitionId,
-    ledger: &Ledger,
-    schedules: &mut BTreeMap<AttemptId, FinishSchedule>,
-    starts: &mut usize,
-) {
-    let (now, view, distance_ms) = (cx.now.mono, cx.view, distance_ms(cx));
-    let before = view.replicas(partition).iter().take_while(|&&node| !view.is_me(node));
-    let turn_ms = TURN_MS * before.filter(|&&node| view.reaches(node)).count() as u64;
-    let intents = ledger.intents.iter().map(|intent| {
-        let mut patience_ms = u64::from(intent.patience_ms);
-        if !view.reaches(intent.coordinator) {
-            let attempts = u64::from(intent.id.number) + 1;
-            patience_ms = patience_ms.min(UNREACHABLE_MS * attempts + distance_ms);
+impl Watch {
+    /// Asks the log for its state if a lock stays that is not in the ledger. An idle log would
+    /// never say that the entry with that lock has failed, or that the log has restarted.
+    fn time_locks(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        let Some(owned) = cx.partitions.owned(partition) else { return };
+        let (now, oldest) = (cx.now.mono, owned.locks.intents().next().map(|lock| lock.id));
+        let next_barrier = now.plus_ms(RETRY_MS + distance_ms(cx));
+        if self.oldest_lock.map(|(id, _)| id) != oldest {
+            (self.oldest_lock, self.next_barrier) = (oldest.map(|id| (id, now)), next_barrier);
+        } else if now >= self.next_barrier && owned.locks.stored() < owned.locks.intents().count() {
+            self.next_barrier = next_barrier;
+            cx.partitions.awaiting_barrier.push(partition);
         }
-        (intent.id, intent.home, Some(partition), patience_ms)
-    });
-    let here = Home { partition, log: Actor::default() };
-    let decisions = ledger.decisions.iter().map(|decision| {
-        let resolving_ms = PARTICIPANT_MS * decision.others.len() as u64;
-        (decision.id, here, None, DECISION_MS.max(resolving_ms) + distance_ms)
-    });
-    let known = std::mem::take(schedules);
-    for (id, home, locked, patience_ms) in intents.chain(decisions) {
-        let new = FinishSchedule { first_seen: now, next_try: now };
-        let mut schedule = known.get(&id).copied().unwrap_or(new);
-        let due = schedule.first_seen.plus_ms(patience_ms + turn_ms).max(schedule.next_try);
-        if due <= now && *starts < STARTS_MAX {
-            *starts += 1;
-            schedule.next_try = now.plus_ms(RETRY_MS + distance_ms);
-            Finishing::begin(cx, id, home, locked);
-        }
-        schedules.insert(id, schedule);
     }
+
+    fn start_overdue(
+        &mut self,
+        cx: &mut Context<'_>,
+        partition: PartitionId,
+        ledger: &Ledger,
+        owners: &mut Owners,
+        starts: &mut usize,
+    ) {
+        let (now, view, distance_ms) = (cx.now.mono, cx.view, distance_ms(cx));
+        let before = view.replicas(partition).iter().take_while(|&&node| !view.is_me(node));
+        let turn_ms = TURN_MS * before.filter(|&&node| view.reaches(node)).count() as u64;
+        let intents = ledger
+            .intents
+            .iter()
+            .map(|intent| (intent.id, Some(intent), patience_ms(view, intent, distance_ms)));
+        let decisions = ledger.decisions.iter().map(|decision| {
+            let resolving_ms = PARTICIPANT_MS * decision.others.len() as u64;
+            (decision.id, None, DECISION_MS.max(resolving_ms) + distance_ms)
+        });
+        let known = std::mem::take(&mut self.schedules);
+        for (id, intent, patience_ms) in intents.chain(decisions) {
+            let new = FinishSchedule { first_seen: now, orphaned: None, next_try: None };
+            let mut schedule = known.get(&id).copied().unwrap_or(new);
+            let until = schedule.first_seen.plus_ms(patience_ms);
+            if let Some(intent) = intent
+                && owners.is_gone(cx, Owner::new(intent.coordinator, id.age), until)
+            {
+                schedule.orphaned.get_or_insert(now);
+            }
+            let due = schedule.orphaned.unwrap_or(until).min(until).plus_ms(turn_ms);
+            if due <= now && schedule.next_try <= Some(now) && *starts < STARTS_MAX {
+                *starts += 1;
+                // The first try may have succeeded without this replica hearing of it.
+                if schedule.next_try.is_some() && intent.is_some() {
+                    cx.partitions.awaiting_barrier.push(partition);
+                }
+                schedule.next_try = Some(now.plus_ms(RETRY_MS + distance_ms));
+                Finishing::begin(cx, id, partition, intent);
+            }
+            self.schedules.insert(id, schedule);
+        }
+    }
+}
+
+/// How long the owner of an intent is awaited unless it is known to be gone, in milliseconds.
+fn patience_ms(view: &ShardView, intent: &Intent, distance_ms: u64) -> u64 {
+    let mut patience_ms = u64::from(intent.patience_ms);
+    if intent.is_placeholder && view.supports(Capability::LockOwners) {
+        patience_ms *= PLACEHOLDER_ROUNDS;
+    }
+    if view.reaches(intent.coordinator) {
+        return patience_ms;
+    }
+    let member = view.get().and_then(|view| view.members.get(&intent.coordinator));
+    let may_run = member.is_some_and(|member| member.health == Health::Alive);
+    let attempts = if may_run { u64::from(intent.id.number) + 1 } else { 1 };
+    patience_ms.min(UNREACHABLE_MS * attempts + distance_ms)
 }
 
 fn distance_ms(cx: &Context<'_>) -> u64 {
@@ -149,18 +218,23 @@ fn distance_ms(cx: &Context<'_>) -> u64 {
 }
 
 impl Finishing {
-    fn begin(cx: &mut Context<'_>, id: AttemptId, home: Home, locked: Option<PartitionId>) {
+    /// Begins to finish an intent in a partition, or else its decision.
+    fn begin(cx: &mut Context<'_>, id: AttemptId, partition: PartitionId, intent: Option<&Intent>) {
         let (operation, deadline) = (cx.operations.open(), cx.now.mono);
+        let home = intent.map_or(Home { partition, log: Actor::default() }, |intent| intent.home);
+        let locked = intent.map(|_| partition);
         let mut this =
             Self { operation, id, home: home.partition, locked, unresolved: 0, deadline };
-        let mut step = (home.partition, Action::Decide { log: home.log });
-        if planted(ExtraBug::IntentTimesOut)
-            && let Some(partition) = locked
-        {
-            step = (partition, Action::Resolve(Resolution::Abort));
+        // A placeholder checks and writes nothing, so its home need not be asked.
+        let mut is_aborted = intent.is_some_and(|intent| intent.is_placeholder);
+        if planted(ExtraBug::IntentTimesOut) {
+            is_aborted = intent.is_some();
         }
-        let (partition, action) = step;
-        this.send(cx, partition, action);
+        if is_aborted {
+            this.send(cx, partition, Action::Resolve(Resolution::Abort));
+        } else {
+            this.send(cx, home.partition, Action::Decide { log: home.log });
+        }
         cx.wait(operation, Some(Box::new(this)));
     }
 

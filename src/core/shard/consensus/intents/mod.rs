@@ -8,8 +8,9 @@
 //! 3. *Commit* stores the decision, the result and the home's own writes in one entry.
 //! 4. *Resolve* applies or drops an intent. When all are applied, the home forgets the decision.
 //!
-//! If the coordinator goes silent, a replica asks the home and resolves (`finisher.rs`). Only a
-//! read ever waits, and only for intents and older reservations, so there is no deadlock.
+//! If the coordinator goes silent or is gone (`owners.rs`), a replica asks the home and resolves
+//! (`finisher.rs`). Only a read ever waits, and only for intents and older reservations, so there
+//! is no deadlock.
 //!
 //! # Aborts leave no record
 //!
@@ -33,6 +34,7 @@
 
 mod finisher;
 mod invariants;
+mod owners;
 mod permits;
 mod pins;
 mod reservations;

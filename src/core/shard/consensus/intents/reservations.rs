@@ -64,7 +64,7 @@ impl Reservations {
         };
         let ahead = tokens.filter_map(first_in_line).max().unwrap_or(Arrival::FIRST);
         self.commands += 1;
-        // The serials of transactions are random, and therefore far apart.
+        // The serials of transactions are far apart.
         Arrival { serial: ahead.serial.wrapping_add(self.commands), ..ahead }
     }
 
@@ -111,7 +111,7 @@ impl Reservations {
         }
     }
 
-    pub(crate) fn expire(&mut self, has_lapsed: impl Fn(&Claim) -> bool) {
+    pub(crate) fn expire(&mut self, mut has_lapsed: impl FnMut(&Claim) -> bool) {
         let claims = self.by_age.values().map(|(claim, _)| claim);
         let lapsed: Vec<_> =
             claims.filter(|claim| has_lapsed(claim)).map(|claim| claim.id).collect();

@@ -283,6 +283,11 @@ impl StepRun<'_, '_, '_, '_> {
         } else if is_commit || resolution == Resolution::Lost {
             self.record_loss(step);
         }
+        // Another survivor of a forced removal may have had a later ledger than the one that this
+        // leader has read. Only a new ledger ends the locks of that one.
+        if self.env.quorums.has_lost_majority() && self.env.owned().locks.stores(step.id) {
+            self.intents.change();
+        }
         self.intents.remove(step.id);
         self.intents.permits.revoke(step.id);
         if resolution != Resolution::Retry {

@@ -345,6 +345,9 @@ impl Replica {
         }
         owned.doubt = doubt.unwrap_or_default();
         owned.close_rounds(self.follower.latest());
+        if owned.locks.intents().next().is_some() {
+            env.client.finisher.watch(env.partition, env.cx.now.mono);
+        }
         env.cx.partitions.has_unlocked |= had_guards;
     }
 
@@ -493,7 +496,9 @@ impl Replica {
                     leader.former_replicas.on_epoch(from, epoch);
                 }
             }
-            Body::Done { .. } | Body::AskRingEpoch => unreachable!("these need no log"),
+            Body::Done { .. } | Body::AskRingEpoch | Body::Owner(_) => {
+                unreachable!("these need no log")
+            }
         }
     }
 

@@ -14,7 +14,6 @@ use super::evaluation::{Plan, evaluate};
 use super::fetches::Fetches;
 use super::rounds::Rounds;
 use super::subject::{Subject, take_command};
-use crate::api::transaction::Arrival;
 use crate::api::{Capability, Command, Fault, FaultReason, Outcome, Reply, Request};
 use crate::causality::{Actor, ActorExt};
 use crate::hash::{Key, PartitionId};
@@ -161,11 +160,10 @@ impl SpanningOp {
             .registration
             .as_ref()
             .map_or_else(|| cx.timestamp(), |blocked| blocked.since.time);
-        let age = Arrival { time, serial: cx.random.random() };
         let operation = Box::new(Self {
             origin: Some(origin),
             subject,
-            rounds: Rounds::new(cx, age, request),
+            rounds: Rounds::new(cx, time, request),
             guesses,
             seed: cx.random.random(),
             conflicts: 0,

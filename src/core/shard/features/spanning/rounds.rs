@@ -24,10 +24,11 @@ use crate::limits::{
 };
 use crate::shard::calls::log_requests::{copies_for, submit_step};
 use crate::shard::calls::{Context, OperationId};
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::{Action, AttemptId, Permit, Resolution, Step};
 use crate::shard::protocol::{Copies, byte};
 use crate::shard::view::{Demand, Quorum};
-use crate::time::Mono;
+use crate::time::{Hlc, Mono};
 
 /// The request index of the steps whose answers nobody waits for. Others use their partition's.
 const UNAWAITED: usize = u16::MAX as usize;
@@ -81,9 +82,11 @@ struct Participant {
 }
 
 impl Rounds {
-    pub(super) fn new(cx: &mut Context<'_>, age: Arrival, request: Request) -> Self {
+    pub(super) fn new(cx: &mut Context<'_>, time: Hlc, request: Request) -> Self {
+        let operation = cx.operations.open();
+        let age = Arrival { time, serial: Owner::serial_for(cx.operations.call(operation, 0)) };
         Self {
-            operation: cx.operations.open(),
+            operation,
             attempt: AttemptId { age, number: 0 },
             request,
             began: cx.now.mono,

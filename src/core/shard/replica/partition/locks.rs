@@ -3,6 +3,7 @@
 //! A key is locked from when the replica hears of an entry with its intent, whether it votes or
 //! not. It is free again once that entry can no longer be decided, or the log is applied up to a
 //! ledger without the intent. Repair may bring that ledger ahead of the transaction's values.
+//! If a forced removal has lost those values, the key is free once the log has restarted.
 //!
 //! A transaction within the partition locks its keys for one round instead (`guard.rs`).
 //!
@@ -11,11 +12,12 @@
 
 use super::Partition;
 use super::guard::Guards;
-use crate::causality::{Dot, Object, PartitionClock, RoundId};
-use crate::hash::{BucketId, Token};
+use crate::causality::{Actor, Dot, Object, PartitionClock, RoundId};
+use crate::hash::{BucketId, PartitionId, Token};
 use crate::ordering::OrderBy;
 use crate::shard::protocol::consensus::{Ballot, LogEntry};
 use crate::shard::protocol::ledger::{Intent, Ledger, Lock};
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::AttemptId;
 use crate::shard::replica::Duty;
 use crate::time::Mono;
@@ -39,6 +41,8 @@ pub(crate) struct Locks {
 #[derive(Debug)]
 pub(super) struct Holder {
     pub(super) id: AttemptId,
+    owner: Owner,
+    home: PartitionId,
     /// Orders the holders by when this replica heard of them.
     pub(super) number: u64,
     /// Sorted by token.
@@ -53,6 +57,14 @@ pub(super) enum Stage {
     Stored,
     /// The ledger with this dot no longer lists the intent.
     Resolved(Dot),
+}
+
+/// An intent whose locks a replica has, whether it is in the stored ledger or not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LockingIntent {
+    pub id: AttemptId,
+    pub owner: Owner,
+    pub home: PartitionId,
 }
 
 /// The keys of a partition that a request uses.
@@ -94,12 +106,27 @@ impl Locks {
     /// Whether one of these keys still has a lock from when [`Locks::newest`] was `number`.
     pub(crate) fn cover_up_to(&self, keys: Keys, number: u64) -> bool {
         self.guards.cover_up_to(keys, number)
-            || self.holders.iter().filter(|holder| holder.number <= number).any(|holder| match keys
-            {
-                Keys::At(token) => holder.at(token).next().is_some(),
-                Keys::Of(bucket) => holder.locks.iter().any(|lock| lock.bucket == bucket),
-                Keys::All => true,
-            })
+            || self
+                .holders
+                .iter()
+                .filter(|holder| holder.number <= number)
+                .any(|holder| holder.covers(keys))
+    }
+
+    /// The intents that lock keys, the oldest first.
+    #[inline]
+    pub(crate) fn intents(&self) -> impl Iterator<Item = LockingIntent> {
+        self.holders.iter().map(|&Holder { id, owner, home, .. }| LockingIntent { id, owner, home })
+    }
+
+    /// The owner of the oldest intent that locks one of these keys.
+    pub(crate) fn owner_of(&self, keys: Keys) -> Option<Owner> {
+        self.holders.iter().find(|holder| holder.covers(keys)).map(|holder| holder.owner)
+    }
+
+    /// Whether the stored ledger has the intent of this attempt.
+    pub(crate) fn stores(&self, id: AttemptId) -> bool {
+        self.holders.iter().any(|holder| holder.id == id && holder.stage == Stage::Stored)
     }
 
     /// The number of intents in the stored ledger.
@@ -146,6 +173,13 @@ impl Locks {
         }
     }
 
+    /// The log has decided an entry under this actor, so it will fill no gap of an earlier one.
+    /// The clock shows that only after the actor's first write.
+    pub(super) fn on_log_actor(&mut self, actor: Actor) {
+        self.holders
+            .retain(|holder| !matches!(holder.stage, Stage::Resolved(dot) if dot.actor < actor));
+    }
+
     /// Releases the locks that the log has passed. The log is `applied` up to this ballot and
     /// index, if known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
@@ -159,7 +193,8 @@ impl Locks {
     }
 
     /// The holder of an intent, which begins at `stage` if it is new.
-    fn holder_of(&mut self, Intent { id, locks, .. }: Intent, stage: Stage) -> &mut Holder {
+    fn holder_of(&mut self, intent: Intent, stage: Stage) -> &mut Holder {
+        let Intent { id, locks, coordinator, home, .. } = intent;
         if let Some(index) = self.holders.iter().position(|holder| holder.id == id) {
             let holder = &mut self.holders[index];
             if holder.locks != locks {
@@ -176,12 +211,21 @@ impl Locks {
         let earlier =
             self.holders.iter().find(|holder| holder.id.age == id.age).map(|holder| holder.number);
         let number = earlier.unwrap_or_else(|| self.next_number());
-        self.holders.push(Holder { id, number, locks, stage });
+        let (owner, home) = (Owner::new(coordinator, id.age), home.partition);
+        self.holders.push(Holder { id, owner, home, number, locks, stage });
         self.holders.last_mut().expect("it was just added")
     }
 }
 
 impl Holder {
+    fn covers(&self, keys: Keys) -> bool {
+        match keys {
+            Keys::At(token) => self.at(token).next().is_some(),
+            Keys::Of(bucket) => self.locks.iter().any(|lock| lock.bucket == bucket),
+            Keys::All => true,
+        }
+    }
+
     pub(super) fn at(&self, token: Token) -> impl Iterator<Item = &Lock> {
         let from = &self.locks[self.locks.partition_point(|lock| lock.token < token)..];
         from.iter().take_while(move |lock| lock.token == token)

@@ -133,6 +133,9 @@ impl Partition {
         };
         self.open_rounds.0.retain(is_open);
         if !self.locks.is_empty() {
+            if let Some(latest) = latest.filter(|append| append.phase != Phase::Establishing) {
+                self.locks.on_log_actor(latest.head.last.actor);
+            }
             self.locks.release(&self.clock, applied());
         }
     }

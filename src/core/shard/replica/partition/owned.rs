@@ -45,6 +45,8 @@ pub(crate) struct Partitions {
     pub(crate) awaiting_barrier: Vec<PartitionId>,
     /// Whether a lock may have ended since the waiting requests were last looked at.
     pub(crate) has_unlocked: bool,
+    /// The partitions whose ledgers have gained a first intent, until the finisher watches them.
+    pub(crate) newly_locked: Vec<PartitionId>,
     /// The number of intents in all ledgers.
     pub(crate) open_intents: usize,
     /// The current anti-entropy round, which separates old events from those still in flight.
@@ -141,6 +143,9 @@ impl Partitions {
         locks.on_ledger(ledger);
         locks.release(clock, None);
         let after = locks.stored();
+        if before == 0 && after > 0 {
+            self.newly_locked.push(id);
+        }
         (self.open_intents, self.has_unlocked) = (self.open_intents + after - before, true);
     }
 

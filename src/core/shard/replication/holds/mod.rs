@@ -16,8 +16,10 @@
 //!
 //! `acks.rs` is the side of the write's leader, and `recovery.rs` reads the ledger after a start.
 //! `preemption.rs` limits how long a write waits for a transaction that only reads.
+//! `blame.rs` names the lock in errors.
 
 mod acks;
+pub(crate) mod blame;
 pub(crate) mod preemption;
 pub(crate) mod recovery;
 
@@ -132,7 +134,10 @@ pub(crate) fn release(cx: &mut Context<'_>) -> Vec<(NodeId, Message)> {
                 refuse_message(cx, held.from, &read, Nack::NotOwner);
             }
             HeldRequest::Ack(..) if !is_owned => {}
-            _ if !held.waits.is_empty() => cx.held.queue.push(held),
+            _ if !held.waits.is_empty() => {
+                blame::notify(cx, &mut held);
+                cx.held.queue.push(held);
+            }
             // A crash must not take back the vote that has ended a guard.
             HeldRequest::Ack(call, put) => {
                 cx.ack(put.max(cx.partitions.newest), held.from, call, None);
@@ -193,7 +198,16 @@ fn hold(cx: &mut Context<'_>, from: NodeId, request: HeldRequest, waits: Waits, 
             && matches!(&request, HeldRequest::Read(read)
                 if matches!(**read, Message::Read { write: Some(_), .. }));
         let preempts_at = blocks_write.then(|| preemption::due(cx, deadline));
-        cx.held.queue.push(Held { from, request, waits, since, deadline, preempts_at });
+        let next_notice = since.plus_ms(blame::NOTICE_MS.min((left_ms / 2).into()));
+        cx.held.queue.push(Held {
+            from,
+            request,
+            waits,
+            since,
+            next_notice,
+            deadline,
+            preempts_at,
+        });
         cx.held.deadline.get_or_insert(since.plus_ms(POLL_MS));
     } else if let HeldRequest::Read(read) = request {
         refuse_message(cx, from, &read, Nack::Overloaded);

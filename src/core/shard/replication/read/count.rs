@@ -25,6 +25,7 @@ use crate::shard::calls::{
 use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{CallId, Message, Nack, Origin, Seq};
 use crate::shard::replica::Duty;
+use crate::shard::replication::holds::blame;
 use crate::shard::replication::serve::survey::live_keys;
 use crate::shard::view::Demand;
 use crate::time::Mono;
@@ -101,7 +102,8 @@ impl Operation for CountOp {
             }
             Event::Answer(..) => return Some(self),
             Event::Timer if self.deadline.has_passed(cx.now.mono) => {
-                return cx.abort(self.origin, Fault::TimedOut);
+                let fault = blame::fault_of(cx, self.id).unwrap_or(Fault::TimedOut);
+                return cx.abort(self.origin, fault);
             }
             Event::Timer => {
                 self.overdue_at = Patience::AnyReplica(self.consistency).ends(cx);

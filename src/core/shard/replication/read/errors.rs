@@ -5,6 +5,7 @@ use crate::api::Fault;
 use crate::marks::sometimes;
 use crate::shard::calls::{Context, Next};
 use crate::shard::protocol::{Nack, byte, unavailable};
+use crate::shard::replication::holds::blame;
 use crate::shard::view::ShardView;
 
 impl ReadOp {
@@ -23,6 +24,10 @@ impl ReadOp {
             Fault::Damaged { damaged: byte(damaged) }
         } else if overloaded > 0 && answered + waiting + overloaded >= needed {
             cx.view.fault_of(Nack::Overloaded)
+        } else if let Some(locked) =
+            blame::fault_of(cx, self.id).filter(|_| answered + waiting >= needed)
+        {
+            locked
         } else {
             unavailable(needed, answered, &self.problems(cx.view))
         };

@@ -36,6 +36,7 @@ use crate::shard::calls::{
 };
 use crate::shard::protocol::survey::Subject;
 use crate::shard::protocol::{Message, Origin, PageOf, Ticket};
+use crate::shard::replication::holds::blame;
 use crate::shard::view::{Demand, ShardView};
 use crate::time::Mono;
 
@@ -142,7 +143,8 @@ impl Operation for ScanOp {
             }
             Event::Answer(..) => return Some(self),
             Event::Timer if cx.now.mono >= self.ends() => {
-                return self.finish(cx, Some(Fault::TimedOut));
+                let fault = blame::fault_of(cx, self.id).unwrap_or(Fault::TimedOut);
+                return self.finish(cx, Some(fault));
             }
             Event::Timer => self.replace_silent(cx),
             Event::ViewChange => {

@@ -19,6 +19,7 @@ use crate::shard::consensus::intents::{Claim, Holder, Intents};
 use crate::shard::consensus::leader::POLL_MS;
 use crate::shard::consensus::pages::ColdPages;
 use crate::shard::protocol::consensus::{Done, Task};
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::{Action, AttemptId, Step, StepReply, Wanted};
 use crate::shard::replication::holds::preemption;
 use crate::shard::view::plan::may_wait_across_partitions;
@@ -105,8 +106,7 @@ impl Requests {
         let (now, reservations) = (env.now(), &mut self.intents.reservations);
         if now >= self.contended.next_sweep {
             self.contended.next_sweep = now.plus_ms(POLL_MS / 2);
-            reservations
-                .expire(|claim| claim.until <= now || !env.cx.view.reaches(claim.coordinator));
+            reservations.expire(|claim| has_lapsed(env, claim));
             self.contended.places.retain(|_, age| reservations.has(*age));
         } else if !reservations.has_news {
             return;
@@ -156,6 +156,14 @@ impl Requests {
         let since = waiter.blocked_client().map(|(_, registration)| registration.since);
         since.or_else(|| self.contended.places.get(&name_of(waiter.caller)).copied())
     }
+}
+
+fn has_lapsed(env: &mut Env<'_, '_>, claim: &Claim) -> bool {
+    let owner = Owner::new(claim.coordinator, claim.id.age);
+    claim.until <= env.now()
+        || !env.cx.view.reaches(owner.node)
+        || claim.holder != Holder::Command
+            && env.client.finisher.owners.is_gone(env.cx, owner, claim.until)
 }
 
 /// What the coordinator of a request that still waits is told now, if anything.

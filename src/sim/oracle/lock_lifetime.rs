@@ -1,0 +1,133 @@
+//! Invariant SP7: once majorities are back, no lock outlives its owner by more than 3 s.
+//!
+//! The oracle reads the locks in the memory of each replica, whether a client waits for them or
+//! not. An owner is gone when no process runs its transaction. The time counts while healthy
+//! majorities of the lock's partition and of its home reach the replica, and no fault begins or
+//! ends. The bound grows by the latency of the messages and syncs that finish a transaction.
+//!
+//! A log may be slow to serve although it has such a majority: beside lost messages, a ring change
+//! or a fault that the nodes cannot see. The time that V2 allows for that is then added.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use peerage_core::api::Capability;
+use peerage_core::cluster::{Layout, LayoutRingExt};
+use peerage_core::hash::PartitionId;
+use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
+
+use super::GroundTruth;
+use super::majority::Topology;
+use crate::machines::{Env, Hosts, Process};
+use crate::scenario::Place;
+
+const FREED: &str = "SP7 no lock outlives its owner";
+const BOUND_US: u64 = 3_000_000;
+const SLOW_LOG_US: u64 = 12_000_000;
+/// The messages in a row of a question to the owner, and of an election and a round in two logs.
+const HOPS: u64 = 24;
+const SAMPLE_US: u64 = 200_000;
+
+/// The locks of an intent at one replica.
+type Holding = (Place, PartitionId, LockingIntent);
+
+#[derive(Debug, Default)]
+pub(crate) struct LockLifetimes {
+    next_sample_us: u64,
+    orphans: BTreeMap<Holding, Orphan>,
+}
+
+/// Locks whose owner is gone.
+#[derive(Clone, Copy, Debug)]
+struct Orphan {
+    /// Since when both logs have had majorities, and since when nothing has slowed them down.
+    servable_us: u64,
+    unhindered_us: u64,
+}
+
+impl LockLifetimes {
+    /// Samples the locks if that is due.
+    #[inline]
+    pub(crate) fn observe(&mut self, env: &mut Env, truth: &mut GroundTruth, hosts: &Hosts) {
+        if truth.ordered.has_seen_intents && env.now_us >= self.next_sample_us {
+            self.next_sample_us = env.now_us + SAMPLE_US;
+            self.sample(env, truth, hosts);
+        }
+    }
+
+    fn sample(&mut self, env: &mut Env, truth: &mut GroundTruth, hosts: &Hosts) {
+        let (now_us, known) = (env.now_us, mem::take(&mut self.orphans));
+        if !truth.history.supports_since(Capability::LockOwners, now_us) {
+            return;
+        }
+        env.books.check("SP7");
+        let orphans = orphans(hosts);
+        if orphans.is_empty() {
+            return;
+        }
+        truth.sample_health(env, hosts);
+        let options = &env.options;
+        let hop_us =
+            options.network.delay_max_us + options.disk_us + options.sites().latency_max_us();
+        let is_clear =
+            options.network.is_reliable() && are_faults_known(&truth.health.topology, hosts);
+        for holding @ (place, partition, intent) in orphans {
+            let has_majorities = |layout: &Layout| {
+                let majority = |id| truth.health.topology.majority(hosts, layout, id, place);
+                majority(intent.home).is_some()
+                    && majority(partition).is_some_and(|group| group.contains(&hosts[place].node))
+            };
+            let Some(layout) = truth.ring.newest.as_ref().filter(|layout| has_majorities(layout))
+            else {
+                continue;
+            };
+            let is_current = |orphan: &Orphan| orphan.servable_us >= truth.health.topology_since_us;
+            let mut orphan = known.get(&holding).copied().filter(is_current).unwrap_or_else(|| {
+                env.books.judge("SP7 a lock without an owner was timed");
+                Orphan { servable_us: now_us, unhindered_us: now_us }
+            });
+            if !is_clear || layout.is_changing() {
+                orphan.unhindered_us = now_us;
+            }
+            let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
+            if now_us > since_us + BOUND_US + HOPS * hop_us {
+                let (node, id, ms) =
+                    (place + 1, partition.0, (now_us - orphan.servable_us) / 1_000);
+                let text = format!("in partition {id}, n{node} has kept {intent:?} for {ms} ms");
+                self.next_sample_us = u64::MAX;
+                return truth.violate(FREED, text);
+            }
+            self.orphans.insert(holding, orphan);
+        }
+    }
+}
+
+fn orphans(hosts: &Hosts) -> Vec<Holding> {
+    let shards = |place: Place| hosts[place].process.iter().flat_map(Process::running_shards);
+    let runs = |owner: LockOwner| {
+        let place = hosts.places.get(&owner.node);
+        place.is_some_and(|&place| shards(place).any(|shard| shard.runs(owner)))
+    };
+    let mut all = Vec::new();
+    for place in 0..hosts.len() {
+        let intents = shards(place).flat_map(ShardLocksExt::locking_intents);
+        all.extend(intents.map(|(partition, intent)| (place, partition, intent)));
+    }
+    all.retain(|(.., intent)| !runs(intent.owner));
+    all
+}
+
+/// Whether each healthy node takes just those members for reachable that can work with it.
+fn are_faults_known(topology: &Topology, hosts: &Hosts) -> bool {
+    (0..hosts.len()).filter(|&place| topology.is_healthy(place)).all(|place| {
+        let view = hosts[place].process.as_ref().and_then(Process::view);
+        view.into_iter().flat_map(|view| &view.members).all(|(node, member)| {
+            let works = |&other: &Place| {
+                hosts[other].node == *node
+                    && topology.is_healthy(other)
+                    && topology.are_linked(place, other)
+            };
+            member.reachable == hosts.places.get(node).is_some_and(works)
+        })
+    })
+}
