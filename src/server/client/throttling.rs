@@ -58,7 +58,7 @@ impl Shell {
     fn start_local(&self, now: Mono, number: u32, request: Box<Request>) {
         let demand = Demand::of(&request, &self.view.borrow());
         let sender = FIRST_LOCAL_SENDER + u64::from(number);
-        match self.throttle.borrow_mut().ask(sender, demand, now) {
+        match self.throttle.borrow_mut().ask(sender, demand, &request.op, now) {
             Verdict::Start(permit) => {
                 self.detached_permits.borrow_mut().insert((LOCAL_SLOT, number), permit);
                 let ticket = Source { shard: self.id, slot: LOCAL_SLOT, number }.ticket();

@@ -36,7 +36,7 @@ impl Pipeline {
             self.burst_units += demand.map_or(0, |it| it.units());
             (slot, request, demand)
         };
-        let verdict = throttle.ask(sender, demand, now);
+        let verdict = throttle.ask(sender, demand, &request.op, now);
         if !matches!(verdict, Verdict::Wait) {
             self.entry(slot.call).call.timeline.on_request(now);
         }

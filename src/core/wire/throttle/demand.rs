@@ -2,10 +2,11 @@
 //!
 //! A unit is one small command. Weights need only be rough, because the windows adapt.
 
+use super::lines::keys_of;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
-use crate::api::{Command, Consistency, Op, Request};
-use crate::cluster::View;
+use crate::api::{Capability, Command, Consistency, Op, Request};
+use crate::cluster::{Layout, LayoutExt, View};
 use crate::hash::{Key, PartitionId};
 use crate::limits::{LIGHT_COMMANDS_MAX, START_WAIT_MS_MAX};
 use crate::shard::is_spanning_script;
@@ -22,13 +23,15 @@ pub struct Demand {
     pub(super) kind: Kind,
     pub(super) route: Route,
     pub(super) wait_ms_max: u32,
+    /// Whether it writes in several partitions, so that others wait for its keys.
+    pub(super) locks_keys: bool,
     units: u32,
     bytes: u32,
 }
 
 /// Requests of similar cost and latency. Each class has its own window, so a slow disk holds up no
 /// read, and a window that has grown on cheap commands is not filled with expensive ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     Read,
     Write,
@@ -37,11 +40,18 @@ pub(super) enum Class {
     /// Small commands that may read and store a whole value, whose size is not known here.
     Rewrite,
     Script,
-    /// Scripts across partitions. They mostly wait, and share commits only if several are started.
-    SpanningScript,
+    /// Transactions across partitions, which take several rounds.
+    Spanning,
     Publish,
     /// Scans, counts and searches.
     Scan,
+}
+
+/// Each class has one lane for the requests that are in line (`lines.rs`), and one for the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LaneId {
+    pub(super) class: Class,
+    pub(super) is_in_line: bool,
 }
 
 /// How much a sender has started since it last had all its answers.
@@ -61,7 +71,7 @@ impl Class {
         Self::Log,
         Self::Rewrite,
         Self::Script,
-        Self::SpanningScript,
+        Self::Spanning,
         Self::Publish,
         Self::Scan,
     ];
@@ -88,14 +98,19 @@ impl Demand {
         reply_bytes: usize,
     ) -> Option<Self> {
         let (class, key, extra_units) = classify(&request.op)?;
-        let spans = class == Class::Script && has_spanning_scripts(&request.op, view);
-        let class = if spans { Class::SpanningScript } else { class };
+        let placed = key.zip(view.layout.as_deref());
+        let is_spanning = placed.is_some_and(|(key, layout)| spans(&request.op, key, layout));
+        let class =
+            if is_spanning && (class != Class::Script || has_spanning_scripts(&request.op, view)) {
+                Class::Spanning
+            } else {
+                class
+            };
         let bytes = request.op.bytes();
         let moved_bytes = if class == Class::Read { bytes + reply_bytes } else { bytes };
         let narrow = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let units = narrow(1 + extra_units + moved_bytes / UNIT_BYTES);
         let is_light = earlier_units + u64::from(units) <= LIGHT_COMMANDS_MAX;
-        let placed = key.zip(view.layout.as_deref());
         let partition = placed.map(|(key, layout)| key.token.partition(layout.partitions));
         let chosen_ms = if request.is_timeout_chosen { request.left_ms } else { 0 };
         let default_ms = START_WAIT_MS_MAX + Size::of_bytes(bytes).extra_ms();
@@ -104,6 +119,7 @@ impl Demand {
             kind: if is_light { Kind::Light } else { Kind::Heavy },
             route: (partition, request.level),
             wait_ms_max: if chosen_ms > 0 { chosen_ms } else { default_ms },
+            locks_keys: is_spanning && request.op.is_write(),
             units,
             bytes: narrow(bytes),
         })
@@ -125,6 +141,25 @@ impl Demand {
     pub(super) fn adds_to_congestion(&self) -> bool {
         self.kind == Kind::Heavy && !matches!(self.class, Class::Read | Class::Scan)
     }
+}
+
+/// Whether an operation whose first key is `first` commits in several partitions.
+#[inline]
+fn spans(op: &Op, first: &Key, layout: &Layout) -> bool {
+    let partition = |key: &Key| key.token.partition(layout.partitions);
+    let is_spread = || keys_of(op).any(|key| partition(key) != partition(first));
+    let has_several = if let Op::Conditional(command) = op {
+        if let Command::Transaction(transaction) = &**command {
+            transaction.spans(layout.partitions)
+        } else {
+            command.key().is_none() && is_spread()
+        }
+    } else {
+        matches!(op, Op::Batch { .. }) && layout.is_linearizable(first.bucket) && is_spread()
+    };
+    has_several
+        && layout.supports(Capability::SpanningTransactions)
+        && !layout.is_convergent(first.bucket)
 }
 
 /// A linearizable bucket is left out, because its runs are sized by the window of other scripts.

@@ -14,7 +14,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Waiter;
-use super::demand::{Class, Demand, Kind, Route};
+use super::demand::{Class, Demand, Kind, LaneId, Route};
+use super::lines::Lines;
 use super::overdraft::{Claim, LEASE_MS};
 use super::window::{Sample, Window};
 use crate::api::{Fault, Reply};
@@ -34,7 +35,7 @@ const IDLE_MS: u64 = 2_000;
 
 #[derive(Debug)]
 pub(super) struct Lane {
-    class: Class,
+    id: LaneId,
     window: Window,
     /// The shards of the node.
     shards: u64,
@@ -85,10 +86,10 @@ struct Started {
 }
 
 impl Lane {
-    pub(super) fn new(class: Class, shards: u64) -> Self {
+    pub(super) fn new(id: LaneId, shards: u64) -> Self {
         Self {
-            class,
-            window: Window::new(class),
+            id,
+            window: Window::new(id),
             shards,
             claim: Claim::default(),
             light: Senders::default(),
@@ -132,7 +133,7 @@ impl Lane {
     fn is_contended(&self, now: Mono) -> bool {
         let waits = |it: &Started| !it.demand.is_large() && now.ms_since(it.at) > IN_LINE_MS;
         now < self.contended_until
-            || matches!(self.class, Class::Log | Class::Script | Class::SpanningScript)
+            || matches!(self.id.class, Class::Log | Class::Script | Class::Spanning)
                 && self.stuck.values().next().is_some_and(waits)
     }
 
@@ -208,7 +209,7 @@ impl Lane {
     /// Returns the number of the request.
     pub(super) fn start(&mut self, demand: Demand, now: Mono) -> u32 {
         if self.idle_at.take().is_some_and(|at| now >= at) {
-            self.window = Window::new(self.class);
+            self.window = Window::new(self.id);
         }
         self.senders(demand.kind).moving.add(&demand);
         self.started.push_back(Some(Started { demand, at: now, load: self.moving().units }));
@@ -233,7 +234,7 @@ impl Lane {
             self.last_success = now;
             if latency_us <= self.window.target_us() {
                 self.latest_quick = self.latest_quick.max(at);
-            } else if matches!(self.class, Class::Script | Class::SpanningScript)
+            } else if matches!(self.id.class, Class::Script | Class::Spanning)
                 && now.ms_since(at) > u64::from(WRITE_TIMEOUT_MS)
             {
                 self.contended_until = now.plus_ms(SPANNING_TIMEOUT_MS);
@@ -251,8 +252,8 @@ impl Lane {
         }
     }
 
-    /// Finds stuck requests, and moves the senders that should not wait any longer to `shed`.
-    pub(super) fn review(&mut self, now: Now, shed: &mut VecDeque<Waiter>) {
+    /// Finds stuck requests, and moves the senders that should not wait here any longer to `shed`.
+    pub(super) fn review(&mut self, now: Now, lines: &Lines, shed: &mut VecDeque<Waiter>) {
         if !self.has_waiter_before(Kind::Heavy) {
             return;
         }
@@ -261,7 +262,9 @@ impl Lane {
         for kind in Kind::ALL {
             let mut queue = std::mem::take(self.queue(kind));
             queue.retain(|it| {
-                let is_shed = it.is_expired(now.mono) || self.is_hopeless(&it.demand, now.mono);
+                let is_shed = it.is_expired(now.mono)
+                    || self.is_hopeless(&it.demand, now.mono)
+                    || it.line.is_some_and(|token| !lines.has(token));
                 if is_shed {
                     shed.push_back(*it);
                 }

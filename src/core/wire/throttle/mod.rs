@@ -3,6 +3,7 @@
 //! * `demand` gives each request a class and a weight.
 //! * `window` sizes the work that a class may have in flight, from its latency.
 //! * `lane` accounts for that work, and sets aside requests that are stuck.
+//! * `lines` finds the requests that will wait for a key, which have lanes of their own.
 //! * `overdraft` limits the large writes of all shards of a node together.
 //! * This file queues the senders that find no room, and gives them turns.
 //!
@@ -14,6 +15,7 @@
 
 mod demand;
 mod lane;
+mod lines;
 mod overdraft;
 #[cfg(test)]
 mod tests;
@@ -21,13 +23,15 @@ mod window;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::api::{Fault, Reply};
+use crate::api::{Fault, Op, Reply};
+use crate::hash::Token;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::ShardId;
 use crate::time::{Mono, Now};
 pub use demand::Demand;
-use demand::{Class, Kind};
+use demand::{Class, Kind, LaneId};
 use lane::Lane;
+use lines::Lines;
 pub use overdraft::Overdrafts;
 
 /// The interval at which all waiting senders are looked at, in milliseconds.
@@ -42,12 +46,13 @@ const RETRY_AFTER_MS: u32 = 1_000;
 /// The admission controller of one shard.
 #[derive(Debug)]
 pub struct Throttle {
-    lanes: [Lane; Class::ALL.len()],
+    lanes: [[Lane; Class::ALL.len()]; 2],
+    lines: Lines,
     /// The senders in the queues of the lanes, in `parked` and in `shed`.
     waiting: BTreeSet<u64>,
     /// Senders whose routes are stuck. They stand aside until the next review.
     parked: Vec<Waiter>,
-    /// Senders that have yet to hear of their refusal.
+    /// Senders that have yet to hear of their refusal, or that their line has ended.
     shed: VecDeque<Waiter>,
     turn: Option<Turn>,
     next_review: Mono,
@@ -70,8 +75,8 @@ pub enum Verdict {
 }
 
 /// The place of a started request in its window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Permit(Option<(Class, u32)>);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Permit(Option<(LaneId, u32)>);
 
 /// What a throttle has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +94,8 @@ struct Waiter {
     sender: u64,
     demand: Demand,
     since: Mono,
+    /// The key for which its request is in line.
+    line: Option<Token>,
 }
 
 /// A sender's right to pass those that wait.
@@ -99,6 +106,8 @@ struct Turn {
     remaining_units: u64,
     /// Whether its waiting request has waited too long.
     is_expired: bool,
+    /// Whether that request was in line and since when it has waited, until it starts.
+    waited: Option<(bool, Mono)>,
 }
 
 impl Permit {
@@ -117,7 +126,10 @@ impl Throttle {
     pub fn new(shards: usize) -> Self {
         let shards = u64::try_from(shards).expect("a node has few shards");
         Self {
-            lanes: Class::ALL.map(|class| Lane::new(class, shards)),
+            lanes: [false, true].map(|is_in_line| {
+                Class::ALL.map(|class| Lane::new(LaneId { class, is_in_line }, shards))
+            }),
+            lines: Lines::default(),
             has_claim: false,
             waiting: BTreeSet::new(),
             parked: Vec::new(),
@@ -131,7 +143,7 @@ impl Throttle {
     }
 
     /// Decides whether a sender may start a request. One without a demand always may.
-    pub fn ask(&mut self, sender: u64, demand: Option<Demand>, now: Mono) -> Verdict {
+    pub fn ask(&mut self, sender: u64, demand: Option<Demand>, op: &Op, now: Mono) -> Verdict {
         let Some(demand) = demand.filter(|_| !planted(ExtraBug::AdmissionUnlimited)) else {
             return Verdict::Start(Permit::NONE);
         };
@@ -144,16 +156,21 @@ impl Throttle {
             return self.refuse(Fault::Overloaded { what, retry_after_ms: RETRY_AFTER_MS });
         }
         let is_held = self.is_congested && demand.adds_to_congestion();
-        let lane = self.lane(demand.class);
+        let line = if self.lines.is_empty() { None } else { self.lines.longest(op) };
+        let id = LaneId { class: demand.class, is_in_line: line.is_some() };
+        let lane = self.lane(id);
         let is_next = turn.is_some() || !lane.has_waiter_before(demand.kind);
         if is_next && !is_held && lane.has_room_for(&demand, now) && lane.fits(&demand, now) {
-            let number = lane.start(demand, now);
+            let permit = Permit(Some((id, lane.start(demand, now))));
+            if demand.locks_keys {
+                self.lines.enter(permit, op);
+            }
             self.in_flight += 1;
             if let Some(turn) = turn.filter(|turn| turn.remaining_units > demand.units()) {
                 let remaining_units = turn.remaining_units - demand.units();
-                self.turn = Some(Turn { remaining_units, ..turn });
+                self.turn = Some(Turn { remaining_units, waited: None, ..turn });
             }
-            return Verdict::Start(Permit(Some((demand.class, number))));
+            return Verdict::Start(permit);
         }
         if lane.is_hopeless(&demand, now) {
             let detail = String::from(
@@ -162,7 +179,16 @@ impl Throttle {
             );
             return self.refuse(Fault::Unavailable { needed: 1, answered: 0, detail });
         }
-        lane.queue(demand.kind).push_back(Waiter { sender, demand, since: now });
+        let (queue, waiter) =
+            (lane.queue(demand.kind), Waiter { sender, demand, since: now, line });
+        match turn.and_then(|turn| turn.waited) {
+            // A sender that enters or leaves a line keeps its age, so its wait stays bounded.
+            Some((was_in_line, since)) if was_in_line || id.is_in_line => {
+                let place = queue.partition_point(|other| other.since <= since);
+                queue.insert(place, Waiter { since, ..waiter });
+            }
+            Some(_) | None => queue.push_back(waiter),
+        }
         self.waiting.insert(sender);
         Verdict::Wait
     }
@@ -170,9 +196,12 @@ impl Throttle {
     /// Takes back the permit of a request that has its reply.
     #[inline]
     pub fn finish(&mut self, permit: Permit, now: Mono, reply: &Reply) {
-        if let Permit(Some((class, number))) = permit {
+        if let Permit(Some((id, number))) = permit {
             self.in_flight -= 1;
-            self.lane(class).finish(number, now, reply);
+            self.lane(id).finish(number, now, reply);
+            if !self.lines.is_empty() {
+                self.lines.leave(permit);
+            }
         }
     }
 
@@ -190,7 +219,8 @@ impl Throttle {
         let waiter = self.shed.pop_front().or_else(|| self.next_with_room(now.mono))?;
         let (sender, kind) = (waiter.sender, waiter.demand.kind);
         let is_expired = waiter.is_expired(now.mono);
-        self.turn = Some(Turn { sender, kind, remaining_units: TURN_UNITS, is_expired });
+        let waited = Some((waiter.line.is_some(), waiter.since));
+        self.turn = Some(Turn { sender, kind, remaining_units: TURN_UNITS, is_expired, waited });
         self.waiting.remove(&sender);
         self.counts.waits += 1;
         self.counts.waited_us += now.mono.0.saturating_sub(waiter.since.0);
@@ -201,7 +231,8 @@ impl Throttle {
     #[inline]
     pub fn needs_overdrafts(&self, now: Mono) -> bool {
         self.has_claim
-            || !self.waiting.is_empty() && self.lanes.iter().any(|lane| lane.wants_overdraft(now))
+            || !self.waiting.is_empty()
+                && self.lanes.as_flattened().iter().any(|lane| lane.wants_overdraft(now))
     }
 
     /// Asks for the node's overdrafts, or returns them. Names the other shards whose turn has come,
@@ -213,11 +244,11 @@ impl Throttle {
         now: Mono,
     ) -> Vec<ShardId> {
         let mut woken = Vec::new();
-        for (lane, overdraft) in self.lanes.iter_mut().zip(&mut node.0) {
+        for (lane, overdraft) in self.lanes.as_flattened_mut().iter_mut().zip(&mut node.0) {
             let is_wanted = lane.wants_overdraft(now);
             overdraft.update((shard, &mut lane.claim), is_wanted, now, &mut woken);
         }
-        self.has_claim = self.lanes.iter().any(|lane| lane.claim.is_active());
+        self.has_claim = self.lanes.as_flattened().iter().any(|lane| lane.claim.is_active());
         woken
     }
 
@@ -240,7 +271,7 @@ impl Throttle {
             let is_other = |waiter: &Waiter| !gone.contains(&waiter.sender);
             self.parked.retain(is_other);
             self.shed.retain(is_other);
-            for lane in &mut self.lanes {
+            for lane in self.lanes.as_flattened_mut() {
                 for kind in Kind::ALL {
                     lane.queue(kind).retain(is_other);
                 }
@@ -278,21 +309,13 @@ impl Throttle {
 
     /// How many scripts may share a commit, and so a timeout.
     pub(super) fn scripts_max(&mut self, now: Mono) -> u64 {
-        self.lane(Class::Script).run_units_max(now)
+        self.lane(LaneId { class: Class::Script, is_in_line: false }).run_units_max(now)
     }
 
-    fn lane(&mut self, class: Class) -> &mut Lane {
-        let [read, write, log, rewrite, script, spanning, publish, scan] = &mut self.lanes;
-        match class {
-            Class::Read => read,
-            Class::Write => write,
-            Class::Log => log,
-            Class::Rewrite => rewrite,
-            Class::Script => script,
-            Class::SpanningScript => spanning,
-            Class::Publish => publish,
-            Class::Scan => scan,
-        }
+    #[inline]
+    fn lane(&mut self, LaneId { class, is_in_line }: LaneId) -> &mut Lane {
+        let lanes = self.lanes.get_mut(usize::from(is_in_line));
+        lanes.and_then(|lanes| lanes.get_mut(class as usize)).expect("every class has two lanes")
     }
 
     fn refuse(&mut self, fault: Fault) -> Verdict {
@@ -302,7 +325,7 @@ impl Throttle {
 
     fn next_with_room(&mut self, now: Mono) -> Option<Waiter> {
         for kind in Kind::ALL {
-            for lane in &mut self.lanes {
+            for lane in self.lanes.as_flattened_mut() {
                 while let Some(&waiter) = lane.queue(kind).front()
                     && !(self.is_congested && waiter.demand.adds_to_congestion())
                     && lane.has_room(kind, false, now)
@@ -325,10 +348,11 @@ impl Throttle {
         let pause_ms = if self.is_congested { CONGESTION_POLL_MS } else { REVIEW_MS };
         self.next_review = now.mono.plus_ms(pause_ms);
         while let Some(waiter) = self.parked.pop() {
-            self.lane(waiter.demand.class).queue(waiter.demand.kind).push_front(waiter);
+            let id = LaneId { class: waiter.demand.class, is_in_line: waiter.line.is_some() };
+            self.lane(id).queue(waiter.demand.kind).push_front(waiter);
         }
-        for lane in &mut self.lanes {
-            lane.review(now, &mut self.shed);
+        for lane in self.lanes.as_flattened_mut() {
+            lane.review(now, &self.lines, &mut self.shed);
         }
     }
 }

@@ -21,7 +21,7 @@ const IDLE_MS: u64 = 2_000;
 
 /// The overdrafts of one node. Its shell lends them to each throttle that has a use for them.
 #[derive(Debug, Default)]
-pub struct Overdrafts(pub(super) [Overdraft; Class::ALL.len()]);
+pub struct Overdrafts(pub(super) [Overdraft; 2 * Class::ALL.len()]);
 
 #[derive(Debug, Default)]
 pub(super) struct Overdraft {

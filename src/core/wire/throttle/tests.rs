@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 
 use super::*;
+use crate::api::Command;
 use crate::cluster::{Phase, Recall, View};
-use crate::hash::PartitionId;
+use crate::hash::{Key, PartitionId};
 use crate::limits::{START_WAIT_MS_MAX, STARTED_BYTES_MAX};
 use crate::wire::Connection;
 use crate::wire::testing::{ME, VALUE_BYTES_MAX};
@@ -18,6 +19,10 @@ fn demand_of(command: &str) -> Option<Demand> {
     let mut bytes = BytesMut::from(format!("{command}\n").as_bytes());
     let mut call = Connection::new(VALUE_BYTES_MAX.max(1 << 20)).decode(Mono(0), &mut bytes)?;
     Demand::of(&call.next_request().unwrap().1, &view)
+}
+
+fn get(key: &'static str) -> Op {
+    Op::Get { key: Key::plain(key) }
 }
 
 // The model.
@@ -77,7 +82,7 @@ impl Model {
         let client = self.clients.get_mut(&sender).unwrap();
         let throttle = self.throttles.get_mut(&client.node).unwrap();
         while client.unsent > 0 && (client.demand.kind == Kind::Heavy || client.in_flight == 0) {
-            match throttle.ask(sender, Some(client.demand), self.now) {
+            match throttle.ask(sender, Some(client.demand), &get("k"), self.now) {
                 Verdict::Wait => return,
                 Verdict::Refuse(_) if client.demand.kind == Kind::Light => return,
                 Verdict::Refuse(_) => {}
@@ -303,7 +308,7 @@ fn scripts_that_wait_long_for_a_hot_key_get_no_others_refused() {
 
 /// Starts requests until their sender must wait.
 fn fill(throttle: &mut Throttle, sender: u64, demand: Option<Demand>, now: Mono) -> Vec<Permit> {
-    let next = || match throttle.ask(sender, demand, now) {
+    let next = || match throttle.ask(sender, demand, &get("k"), now) {
         Verdict::Start(permit) => Some(permit),
         Verdict::Wait | Verdict::Refuse(_) => None,
     };
@@ -340,9 +345,12 @@ fn commands_that_may_rewrite_large_values_start_a_few_at_a_time() {
 fn congestion_holds_back_only_heavy_writers() {
     let mut throttle = Throttle::default();
     throttle.set_congested(true);
-    assert!(matches!(throttle.ask(0, large_set(), Mono(0)), Verdict::Wait));
+    assert!(matches!(throttle.ask(0, large_set(), &get("k"), Mono(0)), Verdict::Wait));
     for command in ["SET k v", "GET k"] {
-        assert!(matches!(throttle.ask(1, demand_of(command), Mono(0)), Verdict::Start(_)));
+        assert!(matches!(
+            throttle.ask(1, demand_of(command), &get("k"), Mono(0)),
+            Verdict::Start(_)
+        ));
     }
     assert_eq!(throttle.next_turn(Now::default()), None);
     throttle.set_congested(false);
@@ -356,7 +364,7 @@ fn a_sender_that_gets_no_turn_is_refused() {
     let at = |ms: u32| Now { mono: Mono(0).plus_ms(ms.into()), unix_ms: 0 };
     assert_eq!(throttle.next_turn(at(START_WAIT_MS_MAX - 100)), None);
     assert_eq!(throttle.next_turn(at(START_WAIT_MS_MAX)), Some(0));
-    let verdict = throttle.ask(0, demand, at(START_WAIT_MS_MAX).mono);
+    let verdict = throttle.ask(0, demand, &get("k"), at(START_WAIT_MS_MAX).mono);
     let Verdict::Refuse(reply) = verdict else { panic!("{verdict:?}") };
     assert!(matches!(*reply, Reply::Fault(Fault::Overloaded { .. })));
     assert_eq!(throttle.deadline(), None);
@@ -367,4 +375,34 @@ fn blocking_commands_and_administration_are_not_throttled() {
     let class = |command| demand_of(command).map(|it| it.class);
     assert_eq!([class("BLPOP k 0"), class("SCRIPT FLUSH")], [None, None]);
     assert_eq!([class("LPOP k"), class("PUBLISH c m")], [Some(Class::Log), Some(Class::Publish)]);
+}
+
+/// Asks to start a transaction on a key of the sender's own and a `shared` one.
+fn transact(throttle: &mut Throttle, sender: u64, shared: &'static str) -> Option<Permit> {
+    let mut demand = demand_of("DEL k").unwrap();
+    (demand.class, demand.locks_keys) = (Class::Spanning, true);
+    let keys = vec![Key::plain(sender.to_string()), Key::plain(shared)];
+    let op = Op::Conditional(Box::new(Command::DeleteMany { keys }));
+    match throttle.ask(sender, Some(demand), &op, Mono(0)) {
+        Verdict::Start(permit) => Some(permit),
+        Verdict::Wait | Verdict::Refuse(_) => None,
+    }
+}
+
+#[test]
+fn requests_in_line_for_a_key_take_no_room_from_other_keys() {
+    let mut throttle = Throttle::default();
+    let started = (0..1_000).filter_map(|sender| transact(&mut throttle, sender, "k")).count();
+    assert!((256..300).contains(&started), "{started}");
+    for (sender, command) in (1_000..).zip(["GET k", "SET k v", "INCR k"]) {
+        fill(&mut throttle, sender, demand_of(command), Mono(0));
+        let verdict = throttle.ask(2_000, demand_of(command), &get("other"), Mono(0));
+        assert!(matches!(verdict, Verdict::Start(_)), "{command}");
+    }
+    // A short line moves on while the long one stands still.
+    let first = transact(&mut throttle, 2_000, "other").unwrap();
+    assert_eq!(transact(&mut throttle, 2_001, "other"), None);
+    throttle.finish(first, Mono(0), &Reply::Count(2));
+    assert_eq!(throttle.next_turn(Now { mono: Mono(0), unix_ms: 0 }), Some(2_001));
+    assert!(transact(&mut throttle, 2_001, "other").is_some());
 }

@@ -11,7 +11,7 @@
 //! their clocks disagree, latency rises until the largest target stops it.
 
 use super::REVIEW_MS;
-use super::demand::Class;
+use super::demand::{Class, LaneId};
 use crate::time::{Mono, Now};
 
 /// The largest window, in units: 160,000 commands a second at a latency of 200 ms.
@@ -90,11 +90,13 @@ struct Mean {
 }
 
 impl Window {
-    pub(super) fn new(class: Class) -> Self {
+    pub(super) fn new(LaneId { class, is_in_line }: LaneId) -> Self {
         let (first_units, units_min, slack_us, target_us_max) = match class {
             Class::Read => (128, 64, 40_000, 500_000),
             Class::Write => (128, 64, 40_000, 700_000),
-            Class::Log | Class::SpanningScript | Class::Publish => (32, 32, 50_000, 700_000),
+            // These share their commits, but only those that have started.
+            Class::Spanning if is_in_line => (256, 256, 50_000, 700_000),
+            Class::Log | Class::Spanning | Class::Publish => (32, 32, 50_000, 700_000),
             Class::Rewrite => (4, 16, 50_000, 700_000),
             Class::Script => (2, 2, 50_000, 700_000),
             Class::Scan => (32, 8, 100_000, 500_000),
