@@ -136,3 +136,18 @@ fn a_forced_removal_names_the_transactions_in_doubt_and_frees_their_keys() {
     }
     has(&succeed("verify -o table"), &format!("{name}; not written: {key}) may be half applied"));
 }
+
+#[test]
+fn a_forced_removal_warns_of_the_transactions_that_left_no_trace() {
+    let mut nodes = Node::cluster(3, &["--partitions", "16"]);
+    nodes[1..].iter_mut().for_each(Node::kill);
+    let survivor = &nodes[0];
+    for lost in &nodes[1..] {
+        survivor.wait_unreachable(lost);
+    }
+    let succeed = |line: &str| expect_exit(0, &run(survivor, &line.split(' ').collect::<Vec<_>>()));
+    let plan = succeed("cluster force-remove n2 n3 --yes -o table");
+    has(&plan, "has missed its writes to one of the partitions 0-15");
+    succeed("cluster wait");
+    has(&succeed("verify -o table"), "half applied, if it wrote to one of the partitions 0-15");
+}

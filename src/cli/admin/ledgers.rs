@@ -1,4 +1,5 @@
-//! Finds the transactions across partitions that a forced removal may leave half applied.
+//! Finds the unfinished transactions that a forced removal may leave half applied. Finished ones
+//! can be torn too, and are described by their partitions (`cluster/ring/losses.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

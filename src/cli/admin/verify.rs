@@ -66,6 +66,8 @@ struct Findings {
     /// The bucket and key of each damaged collection.
     damaged: Vec<(String, Vec<u8>)>,
     half_applied: Vec<ledgers::Transaction>,
+    /// The partitions in which a forced removal may have torn transactions without a trace.
+    torn_partitions: Option<String>,
 }
 
 #[derive(Debug)]
@@ -118,6 +120,7 @@ impl Verify {
         if !self.keys && !self.clocks {
             findings.compare_contents(&mut client)?;
             findings.half_applied = ledgers::lost(&mut client)?;
+            findings.torn_partitions = status.text("torn_partitions");
             if findings.verdict().is_ok()
                 && status
                     .number("feature_level")
@@ -227,6 +230,12 @@ impl Findings {
         for transaction in &self.half_applied {
             eprintln!("verify: warning: {transaction} may be half applied");
         }
+        if let Some(partitions) = &self.torn_partitions {
+            eprintln!(
+                "verify: warning: any transaction across partitions from before a forced removal \
+                 may be half applied, if it wrote to one of the partitions {partitions}"
+            );
+        }
         if format == Format::Table {
             let equal = self.partitions - self.different.len() as u64;
             writeln!(out, "{equal} of {} partitions are equal on all replicas", self.partitions)
@@ -296,6 +305,7 @@ impl Findings {
         json!({
             "damaged": damaged.collect::<Vec<_>>(),
             "half_applied": self.half_applied,
+            "torn_partitions": self.torn_partitions,
             "equal": self.different.is_empty(),
             "partitions": self.partitions,
             "unit": unit,

@@ -3,20 +3,25 @@
 //! A replica counts as a surviving copy only if it is known to be one: it answers, it is not being
 //! removed as dead, and it is not rebuilding the partition. A write at `local` is on a majority of
 //! one site only, so the copies are also counted in each site.
+//!
+//! A transaction across partitions is torn if a survivor has missed it in only some of them. A
+//! finished transaction leaves no record, so it can be described only by those partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::meets_every_majority;
 use super::{Plan, RingView};
+use crate::api::Capability;
 use crate::causality::NodeId;
-use crate::cluster::{Layout, LayoutRingExt, LayoutSitesExt, SiteId};
+use crate::cluster::{Layout, LayoutExt, LayoutRingExt, LayoutSitesExt, SiteId};
+use crate::hash::PartitionId;
 use crate::planted::{ExtraBug, planted};
 
 impl RingView<'_> {
     /// Fills in the partitions that are lost or at risk without the `named` members.
     pub(super) fn count_losses(&self, layout: &Layout, named: &BTreeSet<NodeId>, plan: &mut Plan) {
         let mut also_missing = BTreeSet::new();
-        let mut weak = 0;
+        let (mut weak, mut cut_short) = (0, Vec::new());
         let mut weak_sites: BTreeMap<SiteId, u16> = BTreeMap::new();
         for id in layout.partition_ids() {
             let set = layout.replica_set(id);
@@ -41,9 +46,11 @@ impl RingView<'_> {
             let others = || set.iter().copied().filter(|node| !is_named(node));
             if set.iter().any(is_named) && others().all(|node| layout.is_given_up(node)) {
                 plan.partitions_lost += 1;
+                cut_short.push(id);
             } else if loses_majority(set, layout.replicas) {
                 plan.partitions_at_risk += 1;
                 weak += 1;
+                cut_short.push(id);
             } else if sites.is_empty() {
                 continue;
             } else {
@@ -64,6 +71,12 @@ impl RingView<'_> {
                  had not reached a surviving replica are lost"
             ));
         }
+        if let Some(partitions) = layout.tearing(&cut_short) {
+            plan.warnings.push(format!(
+                "any transaction across partitions may be left half applied, even an acknowledged \
+                 one, if a survivor has missed its writes to one of the partitions {partitions}"
+            ));
+        }
         for (site, count) in weak_sites {
             plan.warnings.push(format!(
                 "{count} of {all} partitions lose a majority in site {}: writes and deletes that \
@@ -77,5 +90,24 @@ impl RingView<'_> {
                 layout.names(&also_missing)
             ));
         }
+    }
+}
+
+impl Layout {
+    /// The partitions in which past forced removals may have torn transactions, as "0-3, 7".
+    pub(crate) fn torn_partitions(&self) -> Option<String> {
+        let losses = self.extension.ring.sites.majority_losses.keys();
+        self.tearing(&losses.copied().map(PartitionId).collect::<Vec<_>>())
+    }
+
+    /// Lists sorted partitions, if a loss of their writes can tear a transaction.
+    fn tearing(&self, partitions: &[PartitionId]) -> Option<String> {
+        let runs =
+            partitions.chunk_by(|before, next| before.0 + 1 == next.0).map(|run| match run {
+                [first, .., last] => format!("{}-{}", first.0, last.0),
+                _ => run[0].0.to_string(),
+            });
+        let may_span = self.partitions > 1 && self.supports(Capability::SpanningTransactions);
+        (may_span && !partitions.is_empty()).then(|| runs.collect::<Vec<_>>().join(", "))
     }
 }

@@ -174,6 +174,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "epoch": layout.map_or(0, |layout| layout.epoch),
         "partitions": layout.map(|layout| layout.partitions),
         "replicas": layout.map(|layout| layout.replicas),
+        "torn_partitions": layout.and_then(Layout::torn_partitions),
         "redis_mode": if facts.is_standalone() { "standalone" } else { "cluster" },
         "mints": view.actor.map(|actor| actor.to_string()),
         "memory": gauges(facts, "memory_"),

@@ -19,6 +19,7 @@
 //! A member's `STATUS` reply describes the ring with these fields:
 //!
 //! * `feature_level`: 1 to 6.
+//! * `torn_partitions`: those that survived the loss of a majority, as "0-3, 7", or null.
 //! * `replicas`: the replication factor; with sites, the sum of theirs.
 //! * `sites`: for each its `name`, its factor `replicas`, the numbers of `members`, of `reachable`
 //!   ones and of `voters`, its `copies`, and the texts `if_lost` and `advice`, or null; empty

@@ -50,6 +50,8 @@ mod tests {
         let mut buffer = BytesMut::from(frame.as_ref());
         assert_eq!(take_conditions(&mut buffer), Ok(Some(Conditions(5))));
         assert!(buffer.is_empty());
+        buffer.extend(encode_conditions(Conditions(261)));
+        assert_eq!(take_conditions(&mut buffer), Ok(Some(Conditions(261))));
         let mut flipped = BytesMut::from(frame);
         *flipped.last_mut().unwrap() ^= 1;
         assert_eq!(take_conditions(&mut flipped), Err(FrameError::Checksum));

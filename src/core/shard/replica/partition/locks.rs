@@ -240,3 +240,24 @@ impl Partition {
             && (self.locks.is_unread || self.doubt.is_total || !self.may(Duty::Vote))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::hash::Key;
+
+    #[test]
+    fn a_lock_whose_values_never_arrive_ends_when_the_log_restarts() {
+        let (key, mut locks, mut ledger) = (Key::plain("k"), Locks::default(), Object::default());
+        ledger.entries.push(Ledger::entry_that_locks(&key, PartitionId(1), 1));
+        locks.on_ledger(&ledger);
+        locks.on_log_actor(Actor(2));
+        assert_eq!(locks.stored(), 1, "only the finisher ends a stored intent");
+        locks.on_ledger(&Object::of_event(Dot { actor: Actor(1), seq: 5 }));
+        for (actor, is_locked) in [(1, true), (2, false)] {
+            locks.on_log_actor(Actor(actor));
+            locks.release(&PartitionClock::new(), None);
+            assert_eq!(locks.cover(Keys::At(key.token)), is_locked);
+        }
+    }
+}

@@ -22,14 +22,22 @@ pub(super) fn notify(cx: &mut Context<'_>, held: &mut Held) {
     }
     held.next_notice = cx.now.mono.plus_ms(NOTICE_MS);
     if let HeldRequest::Read(read) = &held.request
-        && let Message::Read { call, .. } | Message::Page { call, .. } | Message::Count { call, .. } =
-            **read
+        && let Some(call) = call_of(read)
         && let Some(owner) = held.waits.last().and_then(|wait| wait.owner(cx.partitions))
         && (cx.view.is_me(held.from) || cx.view.supports(Capability::LockOwners))
     {
         let notice = OwnerMessage::Delays(owner, call).addressed_to(call.shard());
         cx.send_consensus(Seq(0), held.from, notice);
     }
+}
+
+fn call_of(read: &Message) -> Option<CallId> {
+    let (Message::Read { call, .. } | Message::Page { call, .. } | Message::Count { call, .. }) =
+        read
+    else {
+        return None;
+    };
+    Some(*call)
 }
 
 pub(crate) fn on_notice(cx: &mut Context<'_>, replica: NodeId, call: CallId, owner: Owner) {

@@ -162,8 +162,8 @@ fn transactions_and_scripts_in_a_slow_line_all_finish() {
     assert_eq!(run(&mut world, lines), numbers([82, 82]));
 }
 
-#[test]
-fn a_line_behind_an_intent_whose_home_is_down_is_refused() {
+/// A cluster in which the key `a` is locked and the home has no majority, and the living nodes.
+fn with_stranded_intent() -> (World, Vec<usize>) {
     let mut world = cluster(16, 5_000);
     let kept = world.place(&Key::plain("a")).1;
     let lost: Vec<usize> = (0..5).filter(|node| !kept.contains(node)).collect();
@@ -180,6 +180,30 @@ fn a_line_behind_an_intent_whose_home_is_down_is_refused() {
         world.crash(node);
     }
     world.publish();
+    (world, kept)
+}
+
+#[test]
+fn a_lock_that_cannot_end_is_named_by_errors_and_by_health() {
+    let (mut world, kept) = with_stranded_intent();
+    let is_overdue = |world: &mut World| {
+        let unit = &mut world.nodes[kept[0]].units[0];
+        unit.shard.review(world.now, &mut unit.table).has_overdue_lock
+    };
+    let reply = world.call(kept[0], Request::new(Op::Get { key: Key::plain("a") }));
+    let Reply::Fault(fault) = reply else { panic!("it passed the intent") };
+    assert!(fault.to_string().starts_with("a key is locked on n"), "{fault}");
+    assert!(!is_overdue(&mut world));
+    pass(&mut world, crate::limits::LOCK_OVERDUE_MS);
+    assert!(is_overdue(&mut world));
+    (0..5).filter(|node| !kept.contains(node)).for_each(|node| world.restart(node));
+    pass(&mut world, 3_000);
+    assert!(!is_overdue(&mut world));
+}
+
+#[test]
+fn a_line_behind_an_intent_whose_home_is_down_is_refused() {
+    let (mut world, kept) = with_stranded_intent();
     let script = multi("EVAL redis.call('incr','a') 1 a");
     let tickets: Vec<_> = kept.iter().map(|&node| world.ask(node, 0, script.clone())).collect();
     let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS + u64::from(WRITE_TIMEOUT_MS));
