@@ -191,6 +191,7 @@ pub const NAMES: &[&str] = &[
     "a plain write came between a prepare and its lock",
     "a plain write was ordered after a locked read",
     "a reader gave up its lock for a write",
+    "a transaction across partitions had locked all its keys",
     "a replica applied an intent for its coordinator",
     "a replica aborted a transaction across partitions",
     "a replica heard that the owner of a lock was gone",

@@ -21,6 +21,7 @@ use crate::api::{Fault, Reply};
 use crate::bounds::Bound;
 use crate::causality::Dot;
 use crate::hash::{Key, PartitionId};
+use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::redis::{Evaluated, Value};
 use crate::shard::calls::Context;
@@ -247,6 +248,7 @@ impl Commit {
     }
 
     fn decide(&mut self, cx: &mut Context<'_>, (subject, rounds): Shared<'_>) -> CommitProgress {
+        sometimes!("a transaction across partitions had locked all its keys");
         let home = self.home.partition;
         let keys = self.keys.remove(&home).expect("the home takes part");
         let action = Action::Commit {
