@@ -68,6 +68,7 @@ EXCUSE_CEILINGS = {
     "a request timed out on slow disks, and was sent again": 4,
     "a secondary was cut off from a working primary": 4,
     "a sick node stalled with a convergent write in flight": 4,
+    "a waiting write outlasted a tiny table of request ids": 4,
     "health missed a bad link, or a slow or damaged node": 4,
 }
 # The coverage points that show a bound of src/core/bounds.rs being crossed.

@@ -54,6 +54,8 @@ pub enum Subcode {
     /// A conversion can make the change that the bucket's keys prevent.
     BucketNeedsConversion,
     BucketNotEmpty,
+    /// The replicas have dropped request ids that are as new as this one.
+    IdTooOld,
     NoBucket,
     /// The command, or this form of it, is not served.
     NotSupported,
@@ -144,6 +146,7 @@ impl Subcode {
             Self::BucketConverting => "is being converted",
             Self::BucketNeedsConversion => "BUCKET_CONVERT",
             Self::BucketNotEmpty => "is not empty",
+            Self::IdTooOld => ID_TOO_OLD,
             Self::NoBucket => "no such bucket; see `peerage bucket list`",
             Self::NotSupported => "not supported",
             Self::NothingApplied => "nothing was applied",

@@ -10,6 +10,7 @@
 //! unknown on an idle cluster too. Nodes never repeat such a write themselves.
 
 use peerage_core::api::Subcode;
+use peerage_core::bounds::Bound;
 use peerage_core::limits::WRITE_TIMEOUT_MS;
 
 use crate::clients::io::Io;
@@ -18,6 +19,7 @@ use crate::trace::excuses::{Cause, Reason};
 const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
 const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
 const REPEATED: Reason = Reason::delay("a client repeated a write whose reply was not kept");
+const FORGOTTEN: Reason = Reason::delay("a waiting write outlasted a tiny table of request ids");
 /// The time that nodes get to find each other after a fault.
 const RECOVERY_US: u64 = 5_000_000;
 
@@ -38,6 +40,13 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
         let is_repeat = Subcode::ResultForgotten.is_in(line);
         let cause = is_repeat.then(|| Cause::new("a retry", started_us..=io.env.now_us));
         if io.env.books.excuse_keyless(REPEATED, cause) {
+            continue;
+        }
+        let tiny = [Bound::RequestIds, Bound::RequestIdMs]
+            .into_iter()
+            .find(|bound| bound.get() < bound.real() && Subcode::IdTooOld.is_in(line));
+        let cause = tiny.map(|bound| Cause::new(bound.name(), started_us..=io.env.now_us));
+        if io.env.books.excuse_keyless(FORGOTTEN, cause) {
             continue;
         }
         io.truth.sample_health(io.env, io.hosts);
