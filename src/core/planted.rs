@@ -267,6 +267,8 @@ bugs! {
     RestoredFlagIgnored = "restored-flag-ignored",
     /// A node that has served from a restored disk names no partitions at risk. I2.
     LateRollbackUnreported = "late-rollback-unreported",
+    /// The leader of a forked log issues dots that its replica has from the other branch. L1.
+    LeaderReusesDots = "leader-reuses-dots",
     /// The leader of a log keeps the lead although its disk is full or stalled. V2.
     LogLeaderNeverYields = "log-leader-never-yields",
     /// A new leader does not look for the result of a coordinator's first attempt. L1.

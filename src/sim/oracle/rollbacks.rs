@@ -5,7 +5,7 @@
 //! oracle demands a report, and excuses some violations once the copy serves:
 //!
 //! * Only *exposed* keys are excused: those of the node's partitions that were written between the
-//!   making of the copy and the start of the rebuild.
+//!   making of the copy and the start of the rebuild, or in a forked log until its repair.
 //! * Stale reads, and requests that act on them, are excused until the rebuild starts.
 //! * Lost data is excused only if the log of the key has forked, or a clone has stored the key.
 //!   That lasts until the content check has run after the rebuild.
@@ -70,6 +70,8 @@ struct Rollback {
     rebuilt_us: Option<u64>,
     is_reported: bool,
     exposed: BTreeSet<Bytes>,
+    /// The keys that were written later, while the branches of a fork could still differ.
+    exposed_to_fork: BTreeSet<Bytes>,
     /// The keys that a clone has stored. The other oracles ignore its disk.
     on_clone: BTreeSet<Bytes>,
     forked: BTreeSet<PartitionId>,
@@ -113,7 +115,15 @@ impl Rollbacks {
 
     fn note_write(&mut self, place: Place, name: &Bytes, now_us: u64) {
         self.written_us.insert(name.clone(), now_us);
-        for rollback in self.each.iter_mut().filter(|rollback| rollback.ended_us.is_none()) {
+        for rollback in &mut self.each {
+            if rollback.ended_us.is_some() {
+                if rollback.kind != CopyKind::HastyClone
+                    && now_us <= after(rollback.rebuilt_us, REPAIR_US)
+                {
+                    rollback.exposed_to_fork.insert(name.clone());
+                }
+                continue;
+            }
             if rollback.is_clone_at(place) {
                 rollback.on_clone.insert(name.clone());
             }
@@ -140,7 +150,7 @@ impl Rollbacks {
     /// The copy that has exposed a key, with the period in which its requests may be out of order.
     pub(super) fn disorder(&self, key: &Key, now_us: u64) -> Option<Cause> {
         let causes = self.each.iter().filter_map(|rollback| {
-            let partition = rollback.partition_if_exposed(key)?;
+            let partition = rollback.partition_if_exposed(key, false)?;
             rollback.cause(rollback.disordered_until_us(key, partition).min(now_us))
         });
         causes.reduce(|first, last| first.until(last.until_us.max(first.until_us)))
@@ -178,11 +188,13 @@ impl Rollback {
         Some(Cause::new(name, self.served.as_ref()?.0..=until_us).at(self.place))
     }
 
-    fn partition_if_exposed(&self, key: &Key) -> Option<PartitionId> {
+    fn partition_if_exposed(&self, key: &Key, shows_fork: bool) -> Option<PartitionId> {
         let (_, held) = self.served.as_ref()?;
         let partition = key.token.partition(u16::try_from(held.len()).ok()?);
-        let is_exposed = !key.bytes.is_empty() && self.exposed.contains(&key.bytes);
-        (is_exposed && held[usize::from(partition.0)]).then_some(partition)
+        let is_forked = shows_fork || self.forked.contains(&partition);
+        let is_exposed = self.exposed.contains(&key.bytes)
+            || is_forked && self.exposed_to_fork.contains(&key.bytes);
+        (is_exposed && !key.bytes.is_empty() && held[usize::from(partition.0)]).then_some(partition)
     }
 
     fn may_have_lost(&self, key: &Key, partition: PartitionId) -> bool {
@@ -205,11 +217,12 @@ impl Rollback {
             return (has_counted && now_us <= after(self.stopped_us, IN_FLIGHT_US))
                 .then_some(STALE);
         }
-        let partition = self.partition_if_exposed(key)?;
+        // One dot names two writes.
+        let shows_fork = matches!(id, "C3" | "D3" | "L2");
+        let partition = self.partition_if_exposed(key, shows_fork)?;
         let is_timely = written_us <= self.disordered_until_us(key, partition);
         match id {
-            // One dot names two writes.
-            "C3" | "D3" | "L2" if now_us <= after(self.rebuilt_us, REPAIR_US) => {
+            _ if shows_fork && now_us <= after(self.rebuilt_us, REPAIR_US) => {
                 self.forked.insert(partition);
                 Some(LOST)
             }

@@ -10,7 +10,7 @@ use super::round::{Check, Evaluation, LocalRead, MajorityRead, ReadStop, Round, 
 use super::{Leader, Resign, guard};
 use crate::limits::UNDURABLE_BYTES_MAX;
 use crate::marks::sometimes;
-use crate::planted::{Bug, planted};
+use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::intents::needs_no_majority;
@@ -80,6 +80,9 @@ impl Leader {
         }
         if is_behind {
             return Err(step_down(env, replica));
+        }
+        if is_overtaken(env, &head) {
+            return Err(Resign(None));
         }
         match self.requests.intents.load(env) {
             Fetch::Found(()) => {}
@@ -318,6 +321,16 @@ impl Leader {
         }
         self.round = RoundState::Idle;
     }
+}
+
+/// Whether this replica has dots beyond the leader's last entry. Either a later leader exists, or a
+/// restored disk has forked the log. No replica would store a write that got such a dot, so a new
+/// campaign must continue the log under another actor.
+fn is_overtaken(env: &Env<'_, '_>, head: &Head) -> bool {
+    if planted(ExtraBug::LeaderReusesDots) {
+        return false;
+    }
+    !env.quorums.is_single() && env.owned().clock().highest_of(head.last.actor) > head.last.seq
 }
 
 /// Leaves the log to another replica, because a record is corrupt here.
