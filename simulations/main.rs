@@ -151,6 +151,10 @@ fn scenarios_cross_the_bounds_of_restored_cloned_and_lost_disks() {
         &["a node learned that a member had admitted its clone"],
     );
     assert_reaches(
+        "a_clone_whose_check_times_out",
+        &["a node that no member had answered went on alone"],
+    );
+    assert_reaches(
         "a_lone_start_misses_forgotten_layouts",
         &[
             "a node that no member had answered went on alone",
