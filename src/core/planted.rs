@@ -301,6 +301,10 @@ bugs! {
     SharedReadNotConfirmed = "shared-read-not-confirmed",
     /// A scan skips a partition in which just one replica of its quorum has no keys. Q1.
     ScanTrustsEmptyReplica = "scan-trusts-empty-replica",
+    /// A flush deletes a string that was set after it began.
+    FlushDeletesLaterSet = "flush-deletes-later-set",
+    /// A flush spares an old value that was changed after it began. K1.
+    FlushSparesChangedValue = "flush-spares-changed-value",
     /// A read without values shows the first answer, whatever the other replicas say.
     OutlinesNotCompared = "outlines-not-compared",
     /// A leader votes for its entry before another replica has checked what it read. K1.

@@ -143,6 +143,16 @@ impl Watchdog {
     }
 }
 
+/// Publishes a shard's flushes, and logs those that have newly turned out unfinished.
+pub(super) fn publish_flushes(shared: &Shared, shard: ShardId, status: &ShardStatus) {
+    let before = shared.stats.gauges.set_flushes(shard, status.flushes.clone());
+    for flush in
+        status.flushes.iter().filter(|flush| !flush.is_running() && !before.contains(flush))
+    {
+        log!(WARN, node = %shared.name, "{flush}");
+    }
+}
+
 /// Reviews the node's health a few times a second, forever.
 pub(super) async fn watch(shared: Arc<Shared>) {
     let (mut told, mut told_full) = (BTreeSet::new(), BTreeSet::new());

@@ -204,6 +204,8 @@ pub enum Capability {
     /// Plain writes cannot invalidate what a transaction has read under its locks, and a write can
     /// take a lock from a transaction that only reads.
     LockedReads,
+    /// A flush spares the strings that are set after it began, and a start reports a broken one.
+    FlushCutoffs,
 }
 
 impl Capability {
@@ -300,6 +302,7 @@ impl Capability {
             | Self::ScriptTraces
             | Self::GroupResults
             | Self::UnreadPrepares
+            | Self::FlushCutoffs
             | Self::RollbackReports
             | Self::LockedReads
             | Self::UnanimousBallots

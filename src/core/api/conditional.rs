@@ -151,6 +151,12 @@ pub enum Command {
     Snapshot(Box<SnapshotRequest>),
     /// Like `GetContents`, for some members of a large convergent collection. It uses no log.
     GetMembers(Box<super::MemberRead>),
+    /// `FLUSHDB` and `FLUSHALL`. Answer: [`Reply::Count`](super::Reply::Count).
+    #[doc(hidden)]
+    Flush(Box<super::flush::Flush>),
+    /// Like `DeleteMany`, for a flush. It needs feature level 6.
+    #[doc(hidden)]
+    DeleteOld(Box<super::flush::DeleteOld>),
 }
 
 /// What must be true of a key for a write to take effect. An expired value counts as absent.
@@ -283,6 +289,8 @@ impl Command {
             Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
+            | Self::DeleteOld(_)
+            | Self::Flush(_)
             | Self::Transaction(_)
             | Self::Changes(_)
             | Self::Broadcast(_) => None,
@@ -309,6 +317,8 @@ impl Command {
             keys.as_slice()
         } else if let Self::SetPart(upload) = self {
             upload.staging.as_slice()
+        } else if let Self::DeleteOld(delete) = self {
+            delete.keys.as_slice()
         } else {
             &[]
         };
@@ -336,6 +346,8 @@ impl Command {
             | Self::GetMany { .. }
             | Self::SetMany { .. }
             | Self::DeleteMany { .. }
+            | Self::DeleteOld(_)
+            | Self::Flush(_)
             | Self::Transaction(_)
             | Self::Changes(_)
             | Self::Broadcast(_) => None,

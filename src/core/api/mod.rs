@@ -22,6 +22,7 @@ pub(crate) mod coverage;
 pub(crate) mod deadline;
 mod expiry;
 mod fault;
+pub mod flush;
 pub(crate) mod internal;
 mod parts;
 pub(crate) mod redis_settings;

@@ -42,6 +42,7 @@ impl Size {
                 return Self::default();
             }
             Command::GetMany { keys } | Command::DeleteMany { keys } => keys.len(),
+            Command::DeleteOld(delete) => delete.keys.len(),
             Command::SetMany { items } => items.len(),
             _ => 1,
         };

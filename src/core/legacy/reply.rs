@@ -206,6 +206,7 @@ fn encode_internal(reply: &InternalReply) -> Reply {
             Reply::Unchanged { existed: swept.found_garbage, shown: swept.next.clone() }
         }
         InternalReply::EarlierBatch { is_applied } => Reply::Count((*is_applied).into()),
+        InternalReply::FlushFailed { fault, .. } => Reply::Fault((**fault).clone()),
         InternalReply::Ack => Reply::Count(0),
     }
 }

@@ -187,6 +187,13 @@ pub(crate) fn first_named_key(transaction: &Transaction) -> Option<Key> {
     })
 }
 
+/// The number of a transaction's commands that replace strings.
+pub(crate) fn count_sets(transaction: &Transaction) -> usize {
+    let all = transaction.statements.iter().map(|it| Arguments::of(it, transaction.bucket));
+    let names = ["set", "setex", "psetex", "mset"];
+    all.filter(|arguments| names.into_iter().any(|name| arguments.is(0, name))).count()
+}
+
 /// The keys that a transaction sets before it has looked at them, sorted.
 pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
     let watched = transaction.watched.iter().map(|(key, _)| (key.bytes.clone(), false));

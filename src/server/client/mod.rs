@@ -498,6 +498,13 @@ impl Client {
         self.pipeline.stop_waiting(request, with_error).then_some(self.first_request)
     }
 
+    /// Stops a long search of the keyspace if the client has gone.
+    pub(crate) fn abandon_search(&mut self, now: Mono) {
+        if self.ended {
+            self.pipeline.abandon_search(now);
+        }
+    }
+
     /// Whether all that it has decoded is answered and sent.
     fn is_idle(&self) -> bool {
         self.pipeline.is_empty() && self.outgoing.is_empty() && !self.codec.is_split()

@@ -290,6 +290,7 @@ impl Shell {
         }
         if !client.may_block() {
             self.end_wait(slot, client.stop_waiting(false));
+            client.abandon_search(now.mono);
         }
         self.count_blocked(socket, client.is_blocked());
         drop(client);

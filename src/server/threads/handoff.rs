@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
-use peerage_core::api::{Reply, Request};
+use peerage_core::api::{Command, Op, Reply, Request};
 use peerage_core::prefetch;
 use peerage_core::shard::{Input, ShardId, Ticket};
 use peerage_core::time::Mono;
@@ -99,6 +99,11 @@ impl Shell {
     /// its key. A ring of one partition is left alone, or one shard would do all the work.
     pub(crate) fn other_owner(&self, request: &Request) -> Option<usize> {
         let shards = self.shared.shards.len();
+        // The first shard has partitions if any has, and so can record that a flush is running.
+        if matches!(&request.op, Op::Conditional(command) if matches!(**command, Command::Flush(_)))
+        {
+            return (self.id.0 != 0).then_some(0);
+        }
         let key = request.op.key().filter(|_| shards > 1)?;
         let view = self.view.borrow();
         let layout = view.layout.as_deref().filter(|layout| layout.partitions > 1)?;

@@ -332,6 +332,7 @@ impl Shell {
         shared.health.on_alive(self.id, now.mono);
         let status = worker.review(now);
         shared.health.set_status(self.id, &status);
+        health::publish_flushes(shared, self.id, &status);
         if status.has_data && !shared.health.has_data.swap(true, Ordering::Relaxed) {
             shared.control.post(ControlMail::HasData, 0);
         }

@@ -52,6 +52,10 @@ pub enum Variation {
     Contents,
     /// [`Op::Scan`] also lists the keys that have expired and are not purged yet.
     WithExpired,
+    /// Like `WithExpired`, and each key comes with all its stored versions, without their payloads.
+    Versions,
+    /// [`Op::Scan`] may end after the tokens that begin with these 16 bits.
+    UpTo(u16),
     /// [`Op::Get`], and [`Op::Scan`] with `values`, may leave out the payloads. Only the type and
     /// the expiry of the winner are needed.
     WithoutValues,

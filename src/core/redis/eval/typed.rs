@@ -84,6 +84,8 @@ fn write(
         | Command::Convergent(_)
         | Command::Transaction(_)
         | Command::Changes(_)
+        | Command::Flush(_)
+        | Command::DeleteOld(_)
         | Command::Broadcast(_) => {}
     }
     Ok(old)

@@ -22,6 +22,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Context;
+use super::own_requests::OwnRequests;
 use crate::api::deadline::Deadline;
 use crate::api::{Consistency, Fault, Op, Reply, Request, Variation, WriteContext};
 use crate::causality::NodeId;
@@ -36,6 +37,8 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(crate) struct AvailableRequests {
     open: BTreeMap<Ticket, Attempts>,
+    /// The other requests whose replies do not go straight to a client.
+    pub(super) own: OwnRequests,
     /// The further attempts, which the router starts in the same step.
     pub(crate) retries: VecDeque<(Ticket, Box<Request>)>,
 }
@@ -53,7 +56,7 @@ struct Attempts {
 impl AvailableRequests {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.open.is_empty() && self.own.open.is_empty()
     }
 }
 
@@ -200,7 +203,7 @@ impl Context<'_> {
                 reply = Box::new(Reply::Degraded(reply));
             }
         }
-        self.out.replies.push((depends_on, ticket, reply));
+        self.deliver(ticket, depends_on, reply);
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod log_requests;
 pub(crate) mod loopback;
 pub(crate) mod operations;
 pub(crate) mod order;
+mod own_requests;
 mod pace;
 pub(crate) mod parked;
 mod patience;

@@ -17,6 +17,7 @@ use crate::shard::consensus::Consensus;
 use crate::shard::features::admin::verify_keys::listing;
 use crate::shard::features::admin::{explain, verify_clocks};
 use crate::shard::features::eviction::uses;
+use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::search::feed;
 use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
@@ -54,6 +55,7 @@ pub(crate) struct Features {
     pub(crate) consensus: Consensus,
     pub(crate) redis: Redis,
     pub(crate) evictor: Evictor,
+    pub(crate) flushes: UnfinishedFlushes,
     pub(crate) sweeper: Sweeper,
     pub(crate) observers: Observers,
 }
@@ -496,6 +498,7 @@ impl Features {
                 LogRecoveryOp::begin(cx, id);
             }
             self.hints.recover(cx);
+            self.flushes.delete_recovered(cx);
         }
         self.hints.on_view_change(cx.now.mono);
         self.content_check.on_view(cx);

@@ -37,6 +37,7 @@ use crate::shard::calls::loader::Loader;
 use crate::shard::calls::loopback::Loopback;
 use crate::shard::calls::parked::WaitQueues;
 use crate::shard::consensus::{Consensus, value_bytes_min};
+use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::{Bootstrap, Evictor, Notifier, Redis, changes, redis};
 use crate::shard::protocol::{Counters, Input, Output, Recovered, Seq, ShardId, Ticket};
 use crate::shard::replica::{
@@ -92,9 +93,11 @@ impl Shard {
         let [lasting, forwarded] =
             [REQUESTS_REMEMBERED, FORWARDED_DEDUP_MAX].map(|all| all / usize::from(shards));
         let (ring, rebuilds) = (Ring::new(&mut recovered), Rebuilds::new(&mut recovered));
+        let flushes = UnfinishedFlushes::new(&mut recovered);
         let requests = RequestTable::new(lasting, forwarded, &mut recovered);
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut partitions = Partitions::new(shard.0, shards);
+        partitions.newest_timestamp = recovered.hlc;
         for (token, expiry_ms) in recovered.expiring {
             partitions.expiring.schedule_expiry(token, expiry_ms);
         }
@@ -137,6 +140,7 @@ impl Shard {
             consensus: Consensus::default(),
             redis: Redis::new(shards),
             evictor: Evictor::default(),
+            flushes,
             sweeper: Sweeper::default(),
             observers: Observers::new(),
         };

@@ -4,8 +4,8 @@ use super::inputs::Features;
 use crate::api::size::Size;
 use crate::api::transaction::Notice;
 use crate::api::{
-    Broadcast, Capability, Changes, Consistency, ConvergentWrite, Fault, Op, Reply, Request,
-    functions_bucket,
+    Broadcast, Capability, Changes, Command, Consistency, ConvergentWrite, Fault, Op, Reply,
+    Request, functions_bucket,
 };
 use crate::causality::NodeId;
 use crate::cluster::RefusedRequests;
@@ -19,6 +19,7 @@ use crate::shard::features::admin::explain::ExplainOp;
 use crate::shard::features::admin::verify_clocks::VerifyClocksOp;
 use crate::shard::features::admin::{census, cut};
 use crate::shard::features::eviction::levels;
+use crate::shard::features::flush::FlushOp;
 use crate::shard::features::{BroadcastOp, ChangesOp, SearchOp, conversion};
 use crate::shard::protocol::{CallId, Nack, Origin, Seq, Ticket};
 use crate::shard::replication::convergent::chunks::reading;
@@ -48,6 +49,11 @@ impl Features {
         }
         if self.bootstrap.is_awaited {
             return self.bootstrap.wait(cx, ticket, request);
+        }
+        if let Op::Conditional(command) = &request.op
+            && let Command::Flush(flush) = &**command
+        {
+            return FlushOp::begin(cx, Origin::Client(ticket), flush, &request);
         }
         if let Some(token) = cx.queues.blocking_write(&request) {
             let waiting = Waiting::Client { ticket, request };

@@ -7,6 +7,7 @@ use crate::causality::NodeId;
 use crate::marks::sometimes;
 use crate::shard::calls::operations::AnyOperation;
 use crate::shard::calls::{Context, Event, OperationId, Responder};
+use crate::shard::features::flush::UnfinishedFlushes;
 use crate::shard::features::{IndexFeed, Journal, Redis};
 use crate::shard::protocol::{CallId, Message, Seq};
 use crate::shard::replication::dedup::old_ids;
@@ -69,6 +70,8 @@ impl Features {
                 .with(cx, |cx, observers| operation.resume(cx, id, &mut observers.feed, event));
         } else if owner == TypeId::of::<ContentCheck>() {
             operation.resume(cx, id, &mut self.content_check, event);
+        } else if owner == TypeId::of::<UnfinishedFlushes>() {
+            operation.resume(cx, id, &mut self.flushes, event);
         } else {
             operation.resume(cx, id, &mut (), event);
         }

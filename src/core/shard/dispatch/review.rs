@@ -1,6 +1,7 @@
 //! What a shard reports about the status of its replicas, for the health of its node.
 
 use super::Shard;
+use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId, Token};
 use crate::shard::protocol::owners::Owner;
@@ -18,6 +19,7 @@ pub struct ShardStatus {
     pub(crate) has_overdue_lock: bool,
     /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
+    pub flushes: Vec<FlushStatus>,
     /// While a put waits too long for the disk: the newest durable put, and when the wait began.
     pub disk_wait: Option<(Seq, Mono)>,
     /// Whether the first partition of database 0 belongs to this shard.
@@ -44,6 +46,7 @@ impl Shard {
         });
         ShardStatus {
             has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty()),
+            flushes: self.features.flushes.report(&cx),
             has_database_0: first.is_some_and(|id| cx.partitions.belongs_here(id)),
             database_0_leader: only
                 .and_then(|id| self.features.consensus.leader_of(id, cx.view.me())),

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod changes;
 pub(crate) mod conversion;
 pub(crate) mod eviction;
+pub(crate) mod flush;
 pub(crate) mod forecast;
 pub(crate) mod notifications;
 pub(crate) mod redis;

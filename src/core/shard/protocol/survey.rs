@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ShardId;
 use super::message::{CallId, Message, Route};
-use crate::causality::PartitionClock;
+use crate::causality::{Cutoff, PartitionClock};
 use crate::hash::{BucketId, PartitionId};
 
 /// A question about the partitions of a shard, or its answer. Sent from feature level 5 on.
@@ -31,6 +31,8 @@ pub(crate) enum Subject {
     /// The records of all buckets.
     Records,
     Clocks,
+    /// Asked from feature level 6 on.
+    Cutoff,
 }
 
 /// What one replica says about one partition.
@@ -54,6 +56,7 @@ pub(crate) enum Finding {
     Records,
     /// The replica's clock, and when it last found all other replicas equal.
     Clock(Box<(PartitionClock, u64)>),
+    Cutoff(Box<Cutoff>),
 }
 
 impl SurveyMessage {

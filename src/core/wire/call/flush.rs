@@ -1,92 +1,43 @@
-//! FLUSHDB and FLUSHALL: scans buckets page by page, and deletes the keys of each page.
-//!
-//! These are ordinary deletes, so they keep their guarantees: a key that was written before the
-//! command is gone after it, and a concurrent write may stay. The whole is not atomic.
-
-use std::vec;
-
-use bytes::Bytes;
+//! FLUSHDB and FLUSHALL: one request, which its shard completes even if the client goes.
 
 use super::Walked;
-use crate::api::{Op, Reply, Request, Scan, Variation, WriteContext};
-use crate::hash::{BucketId, Token};
-
-/// Keys of one page; far fewer than may wait for the disk at a shard.
-const PAGE_KEYS: u32 = 256;
+use crate::api::access::scope::AccessScope;
+use crate::api::{self, Command, Fault, InternalReply, Op, Reply, Request};
+use crate::hash::BucketId;
 
 #[derive(Debug)]
 pub(in crate::wire) struct Flush {
-    /// The options of every request.
-    template: Request,
-    /// The buckets that are not scanned to their end, the current one last.
-    buckets: Vec<BucketId>,
-    requests: vec::IntoIter<Request>,
-    in_flight: usize,
-    /// The keys deleted, the cursor of the next page, and the first fault.
-    walked: Walked,
+    pub(super) request: Option<Request>,
+    /// The keys deleted and the fault, once the shard has answered.
+    pub(super) result: Option<Walked>,
 }
 
 impl Flush {
+    /// `template` has the options of the scans and deletes.
     pub(in crate::wire) fn new(template: Request, buckets: Vec<BucketId>) -> Self {
-        let (requests, walked) = (Vec::new().into_iter(), Walked::default());
-        let mut flush = Self { template, buckets, requests, in_flight: 0, walked };
-        flush.scan_next_page();
-        flush
+        let command = Command::Flush(Box::new(api::flush::Flush { buckets, scope: None }));
+        let request = Request { op: Op::Conditional(Box::new(command)), ..template };
+        Self { request: Some(request), result: None }
     }
 
-    pub(in crate::wire) fn buckets(&self) -> &[BucketId] {
-        &self.buckets
+    pub(super) fn confine(&mut self, scope: &AccessScope) -> Result<(), Fault> {
+        if let Some(Request { op: Op::Conditional(command), .. }) = &mut self.request
+            && let Command::Flush(flush) = &mut **command
+        {
+            flush.scope = scope.has_prefixes().then(|| scope.clone());
+            return flush.buckets.iter().try_for_each(|&bucket| scope.check_bucket(bucket));
+        }
+        unreachable!("a new call has sent no request")
     }
 
-    pub(in crate::wire) fn requests(&self) -> &[Request] {
-        self.requests.as_slice()
-    }
-
-    pub(in crate::wire) fn next_request(&mut self) -> Option<Request> {
-        let request = self.requests.next()?;
-        self.in_flight += 1;
-        Some(request)
-    }
-
-    pub(in crate::wire) fn on_reply(&mut self, reply: Reply) {
-        self.in_flight -= 1;
-        if let Reply::Page(page) = reply {
-            self.walked.next = page.next;
-            self.buckets.pop_if(|_| page.next == Token(0));
-            let delete = |(key, _)| self.request(Op::Delete { key, context: WriteContext::Known });
-            self.requests = page.items.into_iter().map(delete).collect::<Vec<_>>().into_iter();
+    pub(super) fn on_reply(&mut self, reply: Reply) {
+        let result = self.result.insert(Walked::default());
+        if let Reply::Count(deleted) = reply {
+            result.count = deleted;
+        } else if let Reply::Internal(InternalReply::FlushFailed { deleted, fault }) = reply {
+            (result.count, result.fault) = (deleted, Some(*fault));
         } else if let Reply::Fault(fault) = reply {
-            self.walked.fault.get_or_insert(fault);
-        } else {
-            self.walked.count += 1;
+            result.fault = Some(fault);
         }
-        if self.is_idle() && self.walked.fault.is_none() {
-            self.scan_next_page();
-        }
-    }
-
-    /// Whether nothing is asked or awaited. Between two calls that means that it has ended.
-    pub(in crate::wire) fn is_idle(&self) -> bool {
-        self.in_flight == 0 && self.requests().is_empty()
-    }
-
-    pub(in crate::wire) fn into_walked(self) -> Walked {
-        self.walked
-    }
-
-    fn scan_next_page(&mut self) {
-        let Some(&bucket) = self.buckets.last() else { return };
-        let (cursor, prefix, pattern) = (self.walked.next, Bytes::new(), Bytes::new());
-        let scan = Scan { bucket, cursor, limit: PAGE_KEYS, prefix, pattern, values: false };
-        // Expired keys are deleted too, so that the bucket is empty before they are purged.
-        self.requests = vec![Request {
-            variation: Some(Variation::WithExpired),
-            ..self.request(Op::Scan(scan))
-        }]
-        .into_iter();
-    }
-
-    fn request(&self, op: Op) -> Request {
-        Request { op, ..self.template.clone() }
     }
 }

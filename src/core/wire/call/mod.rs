@@ -24,11 +24,13 @@ use super::{ClientsCall, ControlCall, json, resp, scope};
 use crate::api::access::scope::AccessScope;
 use crate::api::{
     Access, AccessExt, Attempt, Command, Consistency, Fault, Op, Page, Read, Reply, Request,
-    RequestId, Scan, Transaction,
+    RequestId, Scan, Transaction, Variation,
 };
 use crate::causality::Entry;
 use crate::hash::{self, BucketId, Key, Token};
-use crate::limits::{ANSWER_BYTES_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, WRITE_TIMEOUT_MS};
+use crate::limits::{
+    ANSWER_BYTES_MAX, BLOCKED_RENEWAL_MS, PAGE_KEYS_MAX, SCAN_TIMEOUT_MS, WRITE_TIMEOUT_MS,
+};
 use crate::marks::sometimes;
 use crate::planted::{Bug, planted};
 use crate::redis::eval::{self, Stop};
@@ -294,12 +296,22 @@ impl Call {
         was_waiting
     }
 
+    /// Ends a long search of the keyspace after its current page, because its client's input has
+    /// ended. A short one goes on, since that client may have closed only its sending side.
+    pub(super) fn abandon_search(&mut self, now: Mono) {
+        if let Work::Walk(walk) = &mut self.work
+            && !walk.done
+            && now.ms_since(self.decoded_at) >= u64::from(SCAN_TIMEOUT_MS)
+        {
+            walk.walked.fault = Some(Fault::TimedOut);
+        }
+    }
+
     pub(super) fn is_blocking(&self) -> bool {
         self.repeated.is_some()
     }
 
-    /// Whether it must run alone: it blocks, or it may write any key although its next request is a
-    /// scan.
+    /// Whether it must run alone: it blocks, or it may write any key.
     pub(super) fn is_exclusive(&self) -> bool {
         self.is_blocking() || matches!(self.work, Work::Flush(_))
     }
@@ -335,10 +347,7 @@ impl Call {
             Work::One(One::Asks(request)) => std::slice::from_mut(&mut **request),
             Work::Many(many) => many.requests.as_mut_slice(),
             Work::Walk(walk) => return scope::confine_scan(&mut walk.scan, scope),
-            // It deletes only the keys that are left in its pages.
-            Work::Flush(flush) => {
-                return flush.buckets().iter().try_for_each(|&it| scope.check_bucket(it));
-            }
+            Work::Flush(flush) => return flush.confine(scope),
             Work::One(One::Waits | One::Has(_)) | Work::Pages(_) => {
                 unreachable!("a new call has sent no request")
             }
@@ -373,7 +382,7 @@ impl Call {
             Work::Many(many) => many.requests.as_slice(),
             Work::Walk(walk) if walk.in_flight || walk.done => &[],
             Work::Walk(walk) => std::slice::from_ref(&walk.template),
-            Work::Flush(flush) => flush.requests(),
+            Work::Flush(flush) => flush.request.as_slice(),
             Work::Pages(reads) => reads.requests.as_slice(),
         }
     }
@@ -399,7 +408,7 @@ impl Call {
                 Some((slot, Box::new(request)))
             }
             Work::Walk(walk) => walk.next_request().map(|request| (0, Box::new(request))),
-            Work::Flush(flush) => flush.next_request().map(|request| (0, Box::new(request))),
+            Work::Flush(flush) => flush.request.take().map(|request| (0, Box::new(request))),
             Work::Pages(reads) => reads.next_request(),
         }
     }
@@ -488,9 +497,8 @@ impl Call {
             Work::Many(many) => many.on_reply(slot, *given),
             Work::Walk(walk) => walk.on_reply(*given),
             Work::Flush(flush) => {
-                let bytes = reply_bytes(&given);
                 flush.on_reply(*given);
-                bytes
+                0
             }
             Work::Pages(reads) => {
                 reads.on_reply(slot, *given);
@@ -506,7 +514,7 @@ impl Call {
             Work::One(one) => matches!(one, One::Has(_)),
             Work::Many(many) => many.missing == 0,
             Work::Walk(walk) => walk.done,
-            Work::Flush(flush) => flush.is_idle(),
+            Work::Flush(flush) => flush.result.is_some(),
             Work::Pages(reads) => reads.missing == 0,
         }
     }
@@ -557,7 +565,9 @@ impl Work {
                 assert!(walk.done, "a ready walk is done");
                 Replies::Walked(Box::new(walk.walked))
             }
-            Self::Flush(flush) => Replies::Walked(Box::new(flush.into_walked())),
+            Self::Flush(flush) => {
+                Replies::Walked(Box::new(flush.result.expect("a ready flush has ended")))
+            }
             Self::Pages(reads) => reads.replies,
         }
     }
@@ -812,7 +822,11 @@ impl Walk {
         let limit = u32::try_from(missing.min(PAGE_KEYS_MAX)).expect("a page is bounded");
         let scan = Scan { cursor: self.walked.next, limit, ..self.scan.clone() };
         self.in_flight = true;
-        Some(Request { op: Op::Scan(scan), ..self.template.clone() })
+        let [high, low, ..] = self.last.0.to_be_bytes();
+        let up_to =
+            (self.last < Token::MAX).then_some(Variation::UpTo(u16::from_be_bytes([high, low])));
+        let variation = self.template.variation.or(up_to);
+        Some(Request { op: Op::Scan(scan), variation, ..self.template.clone() })
     }
 
     fn on_reply(&mut self, reply: Reply) -> usize {
@@ -820,6 +834,7 @@ impl Walk {
         self.in_flight = false;
         let dropped_bytes = if self.wanted.is_none() { reply_bytes(&reply) } else { 0 };
         match reply {
+            Reply::Page(_) if self.walked.fault.is_some() => self.done = true,
             Reply::Page(page) => self.on_page(page),
             Reply::Fault(fault) => {
                 self.walked.fault = Some(fault);
@@ -868,7 +883,10 @@ impl Walk {
             }
             enough = self.walked.items.len() >= wanted || self.bytes >= ANSWER_BYTES_MAX;
         }
-        self.done = enough || page.next == Token(0) && !std::mem::take(&mut self.wraps);
+        self.done = enough || page.next == Token(0);
+        if self.done && !enough && std::mem::take(&mut self.wraps) {
+            (self.done, self.last) = (false, self.scan.cursor);
+        }
     }
 }
 

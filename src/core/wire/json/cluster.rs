@@ -143,7 +143,7 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     let mut notes = [rollback_notes(ring), storage_notes(facts)].concat();
     notes.extend(hint_note(facts).into_iter().chain(credentials::notes(facts)));
     notes.extend(layout.into_iter().flat_map(conversion_notes));
-    notes.extend(facts.gauges.index.notes());
+    notes.extend(facts.gauges.flush_notes().into_iter().chain(facts.gauges.index.notes()));
     let search: Map<String, Value> =
         facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
     notes.extend(dropped_note(facts));

@@ -308,6 +308,13 @@ impl Pipeline {
         request.call >= self.first && self.entry(request.call).call.stop_waiting(with_error)
     }
 
+    /// Ends the oldest call if it is a long search, because its client's input has ended.
+    pub fn abandon_search(&mut self, now: Mono) {
+        if let Some(entry) = self.calls.front_mut() {
+            entry.call.abandon_search(now);
+        }
+    }
+
     /// The name of the oldest call's command.
     pub fn oldest_command(&self) -> Option<&'static str> {
         self.calls.front().map(|entry| entry.call.command.name())

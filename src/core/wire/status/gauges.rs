@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fsyncs::Fsyncs;
 use crate::api::Replication;
+use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
 use crate::cluster::ClockReport;
 use crate::redis::notifications::EventFlags;
@@ -92,6 +93,7 @@ pub struct Gauges {
     site_traffic: Mutex<BTreeMap<String, Arc<SiteTraffic>>>,
     /// How far the other sites are behind each shard.
     site_lags: Mutex<BTreeMap<ShardId, SiteLags>>,
+    flushes: Mutex<BTreeMap<ShardId, Vec<FlushStatus>>>,
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,
@@ -115,6 +117,12 @@ pub struct Process {
 }
 
 impl Gauges {
+    /// A line on each flush that is running or has not finished.
+    pub(in crate::wire) fn flush_notes(&self) -> Vec<String> {
+        let flushes = self.flushes.lock().unwrap_or_else(PoisonError::into_inner);
+        flushes.values().flatten().map(FlushStatus::to_string).collect()
+    }
+
     /// The traffic of the clients of all threads.
     pub(in crate::wire) fn traffic(&self) -> Traffic<u64> {
         let mut total = Traffic::<u64>::default();
@@ -293,6 +301,12 @@ pub impl Gauges {
     /// Publishes how far the other sites are behind a shard.
     fn set_site_lags(&self, shard: ShardId, lags: SiteLags) {
         self.site_lags.lock().unwrap_or_else(PoisonError::into_inner).insert(shard, lags);
+    }
+
+    /// Publishes a shard's flushes, and returns those that it had before.
+    fn set_flushes(&self, shard: ShardId, flushes: Vec<FlushStatus>) -> Vec<FlushStatus> {
+        let mut all = self.flushes.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(shard, flushes).unwrap_or_default()
     }
 
     /// Publishes how many log lines the process has dropped.

@@ -193,7 +193,7 @@ fn classify(op: &Op) -> Option<(Class, Option<&Key>, usize)> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "a new command is safe if it is throttled")]
 fn classify_command(command: &Command) -> Option<(Class, Option<&Key>, usize)> {
     match command {
-        Command::Changes(_) | Command::Snapshot(_) => None,
+        Command::Changes(_) | Command::Snapshot(_) | Command::Flush(_) => None,
         Command::Transaction(it) if it.wait.is_some() => None,
         Command::Transaction(it) if it.has_script => {
             Some((Class::Script, it.keys.first(), it.statements.len().saturating_sub(1)))

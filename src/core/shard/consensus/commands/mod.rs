@@ -6,6 +6,7 @@
 
 mod deletions;
 mod directory;
+mod flush;
 mod pages;
 mod parts;
 mod round_ids;
@@ -41,6 +42,8 @@ pub(super) fn run(workspace: &mut Workspace, command: &Command, previous: bool) 
         }))
     } else if let Command::GetMany { keys } = command {
         read_many(workspace, keys)
+    } else if let Command::DeleteOld(delete) = command {
+        flush::delete_old(workspace, delete)
     } else {
         write(workspace, command, previous)
     };
@@ -63,7 +66,9 @@ pub(super) fn needs_values(command: &Command, previous: bool) -> bool {
         Command::SetMany { .. }
         | Command::DeleteMany { .. }
         | Command::Broadcast(_)
+        | Command::Flush(_)
         | Command::Changes(_) => false,
+        Command::DeleteOld(delete) => delete.reads_values,
         Command::Transaction(_)
         | Command::Increment { .. }
         | Command::IncrementFloat { .. }
@@ -92,6 +97,7 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
             | Command::DeleteMany { .. }
     );
     is_unconditional && !previous
+        || matches!(command, Command::DeleteOld(delete) if !delete.reads_values)
 }
 
 /// The refusal of a read whose answer would be too long.
@@ -138,7 +144,10 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let unseen = expected.as_ref().and_then(|expected| expected.unseen_siblings(workspace));
     let events = if expected.is_none_or(|expected| expected.is_met(workspace)) {
         let key_events = keyspace.take_events();
-        let events = workspace.commit(keyspace.into_effects().collect())?;
+        workspace.only_sets = matches!(command, Command::Set { .. } | Command::SetMany { .. });
+        let committed = workspace.commit(keyspace.into_effects().collect());
+        workspace.only_sets = false;
+        let events = committed?;
         workspace.add_key_events(key_events);
         events
     } else {

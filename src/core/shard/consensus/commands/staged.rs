@@ -145,6 +145,7 @@ impl Workspace {
             draft.insert(key.clone(), read.object(&key).clone());
             draft.round = self.round.take();
             draft.blind.extend((is_blind && view.has_sites()).then(|| key.bytes.clone()));
+            draft.only_sets = is_blind;
             draft.apply(&key, effect);
             (self.round, self.adds) = (draft.round.take(), self.adds || draft.adds);
             let mut object = draft.object(&key).clone();

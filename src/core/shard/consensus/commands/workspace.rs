@@ -20,7 +20,7 @@ use super::round_ids::RoundIds;
 use crate::api::collection::Kind;
 use crate::api::collection::paged::Head;
 use crate::api::{Capability, Fault, collection};
-use crate::causality::{Dot, Entry, Object, Overwrite, VersionVector, backdated};
+use crate::causality::{Cutoff, Dot, Entry, Object, Overwrite, VersionVector, backdated};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::{Key, PartitionId, Token, fold};
 use crate::limits::{BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LINK_FRAME_BYTES_MAX};
@@ -98,6 +98,8 @@ pub(crate) struct Workspace {
     /// The keys that the current command writes without reading them, sorted. Such writes rank like
     /// plain writes.
     pub(crate) blind: Vec<Bytes>,
+    /// Whether all writes of the current command are SETs, which a running flush spares.
+    pub(crate) only_sets: bool,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,
     pub(crate) deletions: Deletions,
@@ -335,10 +337,23 @@ impl Workspace {
             .collect()
     }
 
-    pub(super) fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+    #[inline]
+    fn keep_original(&mut self, key: &Key) {
         if let Some(replaced) = self.replaced.as_mut().filter(|_| !key.bucket.is_internal()) {
             replaced.entry(key.clone()).or_insert_with(|| self.objects[key].clone());
         }
+    }
+
+    /// Removes the other siblings of a key, under the next dot.
+    pub(super) fn retain_siblings(&mut self, key: &Key, stays: impl Fn(&Entry) -> bool) {
+        self.keep_original(key);
+        let (_, object) = self.next_dot(key);
+        object.delete_attempts(|entry| !stays(entry), &VersionVector::new());
+        object.entries.retain(stays);
+    }
+
+    pub(super) fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
+        self.keep_original(key);
         match (effect, self.value(key)) {
             (Effect::Delete, _) => self.replace(key, None),
             (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
@@ -368,8 +383,11 @@ impl Workspace {
         if planted(ExtraBug::LogWriteTakesOwnTimestamp) {
             inherits_timestamp = false;
         }
+        let is_blind = self.blind.binary_search(&key.bytes).is_ok();
+        if !is_ordered {
+            hlc = Cutoff::marked(hlc, is_blind || self.only_sets);
+        }
         if inherits_timestamp {
-            let is_blind = self.blind.binary_search(&key.bytes).is_ok();
             let oldest = if is_blind { self.hlc } else { backdated(self.common_time) };
             let object = self.objects.get_mut(key).expect("a key is read before it is written");
             hlc = object.winner().map_or(oldest, |read| read.hlc.max(oldest));

@@ -20,6 +20,7 @@ use crate::shard::protocol::{BATCH_LOG_BUCKET, Seq};
 use crate::shard::replica::{
     Batch, Duty, Group, Partition, Record, Records, StoredVote, Table, WriteIdentity,
 };
+use crate::time::Hlc;
 
 /// Every partition that this shard owns.
 #[derive(Debug, Default)]
@@ -59,6 +60,8 @@ pub(crate) struct Partitions {
     has_changed: bool,
     /// The newest put of records.
     pub(crate) newest: Seq,
+    /// No stored value has a later timestamp.
+    pub(crate) newest_timestamp: Hlc,
     /// Scratch buffer for the partitions of the current put, reused to avoid allocation.
     ids: Vec<PartitionId>,
 }
@@ -198,6 +201,9 @@ impl Partitions {
         self.chunked.track(&records);
         for record in &mut records {
             ids.push(record.partition);
+            for entry in &record.object.entries {
+                self.newest_timestamp = self.newest_timestamp.max(entry.hlc);
+            }
             if record.key.bucket == BATCH_LOG_BUCKET {
                 self.batch_logs.push((record.key.clone(), !record.object.entries.is_empty()));
             } else if Ledger::is_key(&record.key) {

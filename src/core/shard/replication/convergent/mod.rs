@@ -89,6 +89,7 @@ fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>
         Command::Convergent(_)
         | Command::Broadcast(_)
         | Command::Changes(_)
+        | Command::Flush(_)
         | Command::GetContents { .. }
         | Command::GetSearchable { .. }
         | Command::GetPart(_)
@@ -116,7 +117,10 @@ fn write_of(command: &Command, previous: bool) -> Result<Option<ConvergentWrite>
         Command::Append { .. } => return Err(needs_order("APPEND").into()),
         Command::Snapshot(_) => return Err(needs_order("a snapshot").into()),
         Command::Get { .. } => return Err(needs_order("WATCH").into()),
-        Command::GetMany { .. } | Command::SetMany { .. } | Command::DeleteMany { .. } => {
+        Command::GetMany { .. }
+        | Command::SetMany { .. }
+        | Command::DeleteMany { .. }
+        | Command::DeleteOld(_) => {
             return Err(needs_order("an isolated batch").into());
         }
         Command::SetPart(upload) => return Ok(Some(write_of_part(upload)?)),

@@ -60,7 +60,7 @@ pub(crate) struct ScanOp {
     /// The cluster tag that cursors carry.
     cluster_tag: u64,
     conflicts: bool,
-    lists_expired: bool,
+    variation: Option<Variation>,
     /// Whether the reply has the siblings of each key, although `scan` may ask for no payloads.
     shows_siblings: bool,
     consistency: Demand,
@@ -220,7 +220,7 @@ impl ScanOp {
             origin,
             cluster_tag,
             conflicts,
-            lists_expired: request.variation == Some(Variation::WithExpired) && !conflicts,
+            variation: request.variation.filter(|_| !conflicts),
             consistency,
             limit,
             deadline: Deadline::after(cx.now.mono, request.left_ms),
@@ -247,6 +247,10 @@ impl ScanOp {
         Ok(())
     }
 
+    fn lists_expired(&self) -> bool {
+        matches!(self.variation, Some(Variation::WithExpired | Variation::Versions))
+    }
+
     fn ends(&self) -> Mono {
         if self.reached.block() == self.scan.cursor {
             self.deadline.at()
@@ -257,6 +261,10 @@ impl ScanOp {
 
     /// Begins with a survey if the bucket seems sparse, and a silent node would leave time to scan.
     fn ask_first(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        if let Some(Variation::UpTo(bits)) = self.variation {
+            let last = Token(u64::from(bits) << 48 | u64::MAX >> 16).partition(self.partitions);
+            self.end = self.end.min(u32::from(last.0) + 1);
+        }
         let bucket = self.scan.bucket;
         let counts = cx.partitions.iter().map(|owned| cx.table.count(owned.id(), bucket));
         let mut counts: Vec<u64> = counts.take(SAMPLE_PARTITIONS).collect();
@@ -376,6 +384,7 @@ impl ScanOp {
 
     /// Appends the merged range of the first partition. Returns whether the page is full.
     fn take(&mut self, view: &ShardView, unix_ms: u64) -> bool {
+        let lists_expired = self.lists_expired();
         let range = self.ranges.front_mut().expect("the caller looked at it");
         let (merged, next) = range.merged();
         for (key, mut object) in merged {
@@ -384,7 +393,7 @@ impl ScanOp {
                 self.reached = key.token;
                 return true;
             }
-            if !self.lists_expired && object.entries.iter().any(|entry| entry.is_expired(unix_ms)) {
+            if !lists_expired && object.entries.iter().any(|entry| entry.is_expired(unix_ms)) {
                 let mut shown = object.clone();
                 shown.hide_expired(unix_ms);
                 if shown.entries.is_empty() {
@@ -438,7 +447,7 @@ impl ScanOp {
             Some(_) | None => {
                 let mut items = std::mem::take(&mut self.items);
                 // Check expiry now rather than on arrival, since the page took time to collect.
-                for (_, object) in items.iter_mut().filter(|_| !self.lists_expired) {
+                for (_, object) in items.iter_mut().filter(|_| !self.lists_expired()) {
                     object.hide_expired(cx.now.unix_ms);
                 }
                 items.retain(|(_, object)| !object.entries.is_empty());
@@ -458,6 +467,9 @@ impl ScanOp {
     fn page(&self, view: &ShardView, items: Vec<(Key, Object)>, next: Token) -> Reply {
         let values = self.shows_siblings;
         let item = |(key, object): (Key, Object)| {
+            if self.variation == Some(Variation::Versions) {
+                return (key, Some(Read::of(object.entries, None)));
+            }
             let read = values.then(|| Read::of_object(&object, || view.merge_rule(&key)));
             (key, read)
         };

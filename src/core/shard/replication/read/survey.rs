@@ -55,7 +55,9 @@ impl Survey {
         question: Question,
         deadline: Deadline,
     ) -> Option<Self> {
-        if !cx.view.supports(Capability::Surveys) || question.partitions.len() < PARTITIONS_MIN {
+        let is_useful =
+            question.partitions.len() >= PARTITIONS_MIN || question.subject == Subject::Cutoff;
+        if !cx.view.supports(Capability::Surveys) || !is_useful {
             return None;
         }
         let nodes = question.nodes(cx.view, &Stragglers::known(cx))?;

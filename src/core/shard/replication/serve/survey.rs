@@ -1,12 +1,13 @@
 //! The replica side of a survey. It is answered from memory, in one step.
 
-use crate::causality::NodeId;
+use crate::causality::{Cutoff, NodeId};
 use crate::hash::{BucketId, PartitionId};
 use crate::shard::calls::Context;
 use crate::shard::protocol::Seq;
 use crate::shard::protocol::survey::{Body, Finding, Report, Subject, SurveyMessage};
-use crate::shard::replica::{Duty, Keys, has_records};
+use crate::shard::replica::{Duty, Keys, Partition, has_records};
 use crate::shard::replication::{AntiEntropy, holds};
+use crate::time::Hlc;
 
 /// Reports on the partitions in question that this shard can serve.
 pub(crate) fn on_request(
@@ -20,6 +21,7 @@ pub(crate) fn on_request(
     let duty = if subject == Subject::Clocks { Duty::BeSource } else { Duty::ServeReads };
     let keys = if let Subject::Bucket(bucket) = subject { Keys::Of(bucket) } else { Keys::All };
     let (mut reports, mut depends_on) = (Vec::new(), Seq(0));
+    let time = if subject == Subject::Cutoff { cx.timestamp() } else { Hlc(0) };
     for owned in cx.partitions.iter() {
         let partition = owned.id();
         if shard != cx.id.0 || !partitions.contains(&partition.0.into()) || !owned.may(duty) {
@@ -34,17 +36,31 @@ pub(crate) fn on_request(
             }
             Subject::Records if has_records(cx.table, tokens) => Finding::Records,
             Subject::Bucket(_) | Subject::Records => Finding::Empty,
+            Subject::Cutoff => Finding::Cutoff(Box::new(cutoff(cx, owned, time))),
             Subject::Clocks => {
                 let equal_ms = anti_entropy.equal_ms(cx.view, partition);
                 Finding::Clock(Box::new((owned.clock().clone(), equal_ms)))
             }
         };
-        let is_in_doubt = owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys);
+        let is_in_doubt = subject != Subject::Cutoff
+            && (owned.doubt.concerns(owned, None) || holds::delays_read(owned, keys));
         reports.push(Report { partition, events: owned.clock().events(), is_in_doubt, finding });
         depends_on = depends_on.max(owned.newest());
     }
     let answer = Body::Answer { reports, shards: cx.partitions.shards() };
     cx.send(depends_on, from, answer.into_message(message.call));
+}
+
+/// An open vote counts as applied. The values of an intent are no newer than its record.
+fn cutoff(cx: &Context<'_>, owned: &Partition, time: Hlc) -> Cutoff {
+    let (mut events, mut newest) = (owned.clock().clone(), cx.partitions.newest_timestamp);
+    let voted = owned.doubt.entry.iter().flat_map(|entry| entry.items.iter());
+    for entry in voted.flat_map(|item| &item.object.entries) {
+        events.add(entry.dot);
+        newest = newest.max(entry.hlc);
+    }
+    let has_unknown_vote = owned.doubt.is_total && owned.doubt.concerns(owned, None);
+    Cutoff { events, time, newest: Cutoff::marked(newest, true), has_unknown_vote }
 }
 
 /// This replica's number of keys, without those that are known to have expired.

@@ -19,7 +19,7 @@ use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{BulkBudget, Environment, Stop};
 use crate::redis::notifications::KeyEvent;
-use crate::redis::transaction::{add_missing_keys, blindly_set_keys};
+use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_sets};
 use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
@@ -35,6 +35,7 @@ use crate::shard::protocol::consensus::{
     Ballot, EntryId, Head, Job, KeyBasis, LogEntry, Sweep, Task, payload_bytes,
 };
 use crate::shard::protocol::steps::{Action, Step, StepReply};
+use crate::shard::view::ShardView;
 
 /// The steps that a script is charged for each further round, which bounds their number.
 const ROUND_STEPS: u64 = 10_000;
@@ -357,13 +358,7 @@ impl<'a> Evaluation<'a> {
         intents: &Intents,
     ) -> Option<Reply> {
         let (view, quorums, partition) = (env.cx.view, env.quorums, env.partition);
-        let mut may_set_blindly = transaction.is_block && view.has_sites();
-        if planted(ExtraBug::BlindSetBackdated) {
-            may_set_blindly = false;
-        }
-        if may_set_blindly {
-            self.workspace.blind = blindly_set_keys(transaction);
-        }
+        self.note_sets(view, transaction);
         let is_current = quorums.has_primary || quorums.is_single() || self.basis.is_some();
         // With one more key the transaction needs a guard, which must come before the majority
         // read.
@@ -401,6 +396,7 @@ impl<'a> Evaluation<'a> {
             environment,
         );
         self.workspace.blind.clear();
+        self.workspace.only_sets = false;
         match result {
             Ok(reply) => Some(reply),
             Err(stop) => Self::on_stop(&env.borrow(), stop, transaction, environment, pages),
@@ -447,6 +443,24 @@ impl<'a> Evaluation<'a> {
             }
         }
         None
+    }
+
+    /// Tells the workspace which keys a transaction overwrites, where timestamps depend on that.
+    fn note_sets(&mut self, view: &ShardView, transaction: &Transaction) {
+        let mut may_set_blindly = transaction.is_block && view.has_sites();
+        if planted(ExtraBug::BlindSetBackdated) {
+            may_set_blindly = false;
+        }
+        if (transaction.is_block || transaction.statements.len() > 1)
+            && (view.has_primary() || view.is_linearizable(transaction.bucket.id()))
+        {
+            let sets = count_sets(transaction);
+            self.workspace.only_sets = sets == transaction.statements.len();
+            may_set_blindly = sets > 0 && !self.workspace.only_sets;
+        }
+        if may_set_blindly {
+            self.workspace.blind = blindly_set_keys(transaction);
+        }
     }
 
     /// Runs a request of the collector. A key that it saw without a head must stay without one.

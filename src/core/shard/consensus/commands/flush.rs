@@ -1,0 +1,36 @@
+//! The leader's part of a flush: deletes keys, and spares what was set after the flush began.
+
+use super::{Workspace, write};
+use crate::api::flush::DeleteOld;
+use crate::api::{Command, Fault, Reply};
+use crate::causality::Entry;
+use crate::marks::sometimes;
+
+const UNCHANGED: Reply = Reply::Unchanged { existed: true, shown: None };
+
+pub(super) fn delete_old(workspace: &mut Workspace, delete: &DeleteOld) -> Result<Reply, Fault> {
+    let DeleteOld { keys, cutoff, reads_values } = delete;
+    let mut doomed = Vec::with_capacity(keys.len());
+    for key in keys {
+        let entries = &workspace.object(key).entries;
+        if !cutoff.covers(entries) {
+            sometimes!("a flush met a key that was written after it began");
+            if !reads_values {
+                return Ok(UNCHANGED);
+            }
+            let is_ordered = workspace.meets_plain_writes(key);
+            let is_spared = |entry: &Entry| cutoff.spares(entry, is_ordered);
+            if cutoff.spares_key(entries, is_ordered) {
+                if !entries.iter().all(is_spared) {
+                    workspace.retain_siblings(key, is_spared);
+                }
+                continue;
+            }
+        }
+        doomed.push(key.clone());
+    }
+    if doomed.is_empty() {
+        return Ok(UNCHANGED);
+    }
+    write(workspace, &Command::DeleteMany { keys: doomed }, false)
+}
