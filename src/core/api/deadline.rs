@@ -9,6 +9,7 @@
 //! 4. Three kinds of work get more time: [each round](Deadline::for_next_round) of a transaction
 //!    across partitions, a [large script, listing or read](Deadline::for_large_script), and
 //!    [each page](Deadline::for_next_page) of a split collection.
+//! 5. A flush has no deadline as a whole. Each of its scans and deletes has one.
 //!
 //! When to ask another replica within this time is decided in `shard/calls/patience.rs`.
 

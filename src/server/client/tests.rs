@@ -629,3 +629,19 @@ fn a_transaction_whose_memory_was_taken_is_aborted() {
     harness.say("SET other v\r\nEXEC\r\n");
     assert!(harness.receive(999).contains("-EXECABORT") && harness.asked.is_empty());
 }
+
+#[test]
+fn a_long_search_stops_when_the_input_ends_and_a_short_one_does_not() {
+    for (has_ended, after_ms, pages) in [(true, 60_000, 1), (true, 10, 2), (false, 60_000, 2)] {
+        let mut harness = Harness::new(0);
+        harness.say("KEYS rare*\r\n");
+        if has_ended {
+            harness.client.on_end();
+        }
+        harness.client.abandon_search(Mono(0).plus_ms(after_ms));
+        harness.client.on_reply(0, Reply::Page(Page { items: Vec::new(), next: Token(1 << 60) }));
+        harness.advance();
+        assert_eq!(harness.asked.len(), pages);
+        assert_eq!(harness.receive(1) == "-", pages == 1, "a partial list is never sent");
+    }
+}

@@ -197,7 +197,10 @@ pub(crate) fn build_job(
     let mut copies = Quorum::of_write(cx.view, &request, &place.replica_set)?;
     let readers = Quorum::of_read(cx.view, &request, &place.replica_set)?;
     let has_plain_attempt = |key: &Key| cx.requests.has_plain_record(key.token, identity(&request));
-    if is_ordered_change(&request, cx.view, &place, &has_plain_attempt) {
+    let is_ordered_flush = matches!(&request.op, Op::Conditional(command)
+        if matches!(**command, Command::DeleteOld(_))
+            && command.keys().any(|key| cx.view.orders_writes(key)));
+    if is_ordered_flush || is_ordered_change(&request, cx.view, &place, &has_plain_attempt) {
         // The leader reads as many replicas as must apply the write.
         copies = copies.at_least(readers.size());
         copies.check_reachable(cx.view)?;

@@ -95,3 +95,28 @@ fn listing_a_key_does_not_cache_its_record() {
     let (read, _) = node.stores[0].read(&page[0]);
     assert!(read.is_some_and(|(key, _)| key.bytes.is_unique()));
 }
+
+#[test]
+fn a_batch_is_announced_once_leaves_out_what_does_not_verify_and_is_not_kept() {
+    let mut settings = config(1, 4096);
+    settings.cache_bytes = 0;
+    let mut node = Node::start(settings, MemoryDisk::default(), 0);
+    for number in 0..9 {
+        node.put(&Key::plain(format!("key {number}")), Some(b"a value"));
+    }
+    node.settle();
+    let (store, mut page) = (&mut node.stores[0], Vec::new());
+    store.page(Token(0), Token::MAX, 9, &mut page);
+    let (count, awaited) = store.load(&page, true);
+    assert!(count == 9 && awaited.is_some());
+    for (index, read) in store.take_reads().into_iter().enumerate().rev() {
+        let offset = read.offset + if index == 4 { 8 } else { 0 };
+        let op = DiskOp::Read { file: read.file, offset, length: read.length };
+        assert_eq!(store.on_read(read.id, node.disk.perform(op)), awaited.filter(|_| index == 0));
+    }
+    for (index, entry) in page.iter().enumerate() {
+        assert_eq!(matches!(store.read(entry).0, Some((_, Lookup::Found(_)))), index != 4);
+    }
+    assert_eq!(store.take_reads().len(), 1, "the bad record is read again");
+    assert!(matches!(store.read(&page[0]).0, Some((_, Lookup::Cold))));
+}
