@@ -145,19 +145,18 @@ impl Group {
 
     /// Answers the members, or starts them again, after the group's transaction has ended.
     pub(super) fn finish(self, cx: &mut Context<'_>, done: Origin, outcome: &Reply) {
-        let mut next = Vec::new();
+        let (mut alone, mut next) = (Vec::new(), Vec::new());
         for (member, verdict) in self.members {
             match (verdict, outcome) {
                 (Verdict::Uncounted(fault), _) => cx.fail(member.origin, fault),
-                (Verdict::Alone, _) => member.begin_alone(cx),
+                (Verdict::Alone, _) => alone.push(member),
                 (_, Reply::Fault(fault)) if fault.outcome() == Outcome::Refused => {
-                    sometimes!("the scripts of a refused group ran alone");
-                    member.begin_alone(cx);
+                    alone.push(member);
                 }
                 (Verdict::Pending | Verdict::NextGroup, _) => next.push(member),
                 (_, Reply::Evaluated { result, .. }) if result.value == Value::NullArray => {
                     if member.id().is_some() || member.watched_absences().next().is_some() {
-                        member.begin_alone(cx);
+                        alone.push(member);
                     } else {
                         next.push(member);
                     }
@@ -180,6 +179,10 @@ impl Group {
                     cx.fail(member.origin, Fault::OutcomeUnknown { request_id, detail });
                 }
             }
+        }
+        for member in alone {
+            sometimes!("the scripts of a refused group ran alone");
+            member.begin_alone(cx);
         }
         Self::begin(cx, done, next);
     }

@@ -109,3 +109,28 @@ fn whenever_the_coordinator_of_a_group_dies_a_retry_takes_effect_once() {
         assert_eq!(run(world, "INCR b | INCR c | INCR d"), numbers([4, 3, 3]), "{ms} ms");
     }
 }
+
+#[test]
+fn a_member_whose_partition_is_down_fails_without_the_others() {
+    let world = &mut cluster(16, 200);
+    let replicas = |key: &str| world.place(&Key::plain(key.to_owned())).1;
+    let kept = replicas("a");
+    let home = world.place(&Key::plain("a")).0;
+    let [down, up] = [1, 2].map(|count| {
+        let mut keys = (0..100).map(|number| number.to_string());
+        let key = keys.find(|key| {
+            world.place(&Key::plain(key.clone())).0 != home
+                && replicas(key).iter().filter(|node| kept.contains(node)).count() == count
+        });
+        multi(&format!("INCR {} | INCR a", key.unwrap()))
+    });
+    (0..5).filter(|node| !kept.contains(node)).for_each(|node| world.crash(node));
+    world.publish();
+    let tickets = [up.clone(), down, up].map(|request| world.ask(kept[0], 0, request));
+    let due = world.now.mono.plus_ms(SPANNING_TIMEOUT_MS);
+    world.open.values_mut().for_each(|open| open.due = due);
+    world.run_until(due);
+    let [_, refused, last] = tickets.map(|ticket| &world.replies[&ticket]);
+    assert!(matches!(refused, Reply::Fault(fault) if fault.outcome() == Outcome::Refused));
+    assert_eq!(value(last), numbers([2, 2]));
+}
