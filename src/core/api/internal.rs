@@ -25,7 +25,7 @@ pub enum InternalReply {
     /// A flush has stopped early. This reply never leaves its node.
     FlushFailed {
         deleted: u64,
-        fault: Box<super::Fault>,
+        fault: Box<Fault>,
     },
     /// A reply without contents: a barrier has passed, a blocked client may try again, a
     /// partition has applied its part of a transaction, or an EXPLAIN need not read its key.

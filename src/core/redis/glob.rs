@@ -5,11 +5,13 @@
 //! recursive matcher takes exponential time for `*a*a*a*b`. Source: Baeza-Yates and Gonnet, "A New
 //! Approach to Text Searching", CACM 1992, with self-loops for the stars.
 
+use smallvec::SmallVec;
+
 /// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Glob {
     /// For each byte, the bitmap of states that it advances, lowest word first.
-    steps: Vec<Vec<u64>>,
+    steps: Vec<u64>,
     /// States with a self-loop on every byte.
     stars: Vec<u64>,
     /// Number of elements that consume one byte; the state of this number accepts.
@@ -23,39 +25,37 @@ impl Glob {
     /// Compiles a pattern. Every byte sequence is valid: an unclosed `[` closes at the end, and a
     /// trailing `\` is a literal.
     pub(crate) fn new(pattern: &[u8]) -> Self {
-        let mut classes: Vec<Class> = Vec::new();
-        let mut starred: Vec<usize> = Vec::new();
-        let mut rest = pattern;
+        // No element is shorter than a byte.
+        let words = pattern.len() / 64 + 1;
+        let (mut steps, mut stars) = (vec![0_u64; 256 * words], vec![0_u64; words]);
+        let (mut rest, mut elements) = (pattern, 0_usize);
         while let Some((&byte, tail)) = rest.split_first() {
             rest = tail;
+            let (word, bit) = (elements / 64, 1_u64 << (elements % 64));
+            let mut accept = |byte: u8| steps[usize::from(byte) * words + word] |= bit;
             match byte {
-                b'*' => starred.push(classes.len()),
-                b'?' => classes.push([true; 256]),
-                b'[' => classes.push(take_class(&mut rest)),
-                b'\\' => classes.push(only(take_literal(&mut rest))),
-                literal => classes.push(only(literal)),
+                b'*' => stars[word] |= bit,
+                b'?' => (0..=u8::MAX).for_each(accept),
+                b'[' => {
+                    let class = take_class(&mut rest);
+                    (0..=u8::MAX).filter(|&byte| class[usize::from(byte)]).for_each(accept);
+                }
+                b'\\' => accept(take_literal(&mut rest)),
+                literal => accept(literal),
             }
+            elements += usize::from(byte != b'*');
         }
-        let words = classes.len() / 64 + 1;
-        let mut steps = vec![vec![0; words]; 256];
-        for (state, class) in classes.iter().enumerate() {
-            for (step, _) in steps.iter_mut().zip(class).filter(|(_, accepted)| **accepted) {
-                step[state / 64] |= 1 << (state % 64);
-            }
-        }
-        let mut stars = vec![0; words];
-        for state in starred {
-            stars[state / 64] |= 1 << (state % 64);
-        }
-        Self { steps, stars, elements: classes.len() }
+        Self { steps, stars, elements }
     }
 
     /// Whether the pattern matches the whole of `text`.
     pub(crate) fn matches(&self, text: &[u8]) -> bool {
-        let mut states = vec![0_u64; self.stars.len()];
+        let words = self.stars.len();
+        let mut buffer = SmallVec::<[u64; 2]>::from_elem(0, words);
+        let states = buffer.as_mut_slice();
         states[0] = 1;
         for &byte in text {
-            let step = &self.steps[usize::from(byte)];
+            let step = &self.steps[usize::from(byte) * words..];
             let mut carry = 0;
             let mut alive = 0;
             for ((state, step), stars) in states.iter_mut().zip(step).zip(&self.stars) {
@@ -70,12 +70,6 @@ impl Glob {
         }
         states[self.elements / 64] >> (self.elements % 64) & 1 == 1
     }
-}
-
-fn only(byte: u8) -> Class {
-    let mut class = [false; 256];
-    class[usize::from(byte)] = true;
-    class
 }
 
 /// The byte after a backslash, or the backslash itself at the end of the pattern.

@@ -106,6 +106,7 @@ pub(in crate::store) fn put_dot(out: &mut impl BufMut, dot: Dot) {
 }
 
 /// Bytes `at..at + N` as an array.
+#[inline]
 pub(in crate::store) fn array_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at.checked_add(N)?)?.try_into().ok()
 }
