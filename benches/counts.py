@@ -7,7 +7,8 @@
 
 Each binary runs as one node with one shard, as one node with two shards, and as three nodes with
 one shard each. The nodes are durable and have 1,024 partitions, and counts are summed over them. A
-single connection sends pipelines of fixed requests, and waits for their replies.
+single connection sends pipelines of fixed requests, and waits for their replies. Single requests
+(--pipeline 1) have budgets of their own.
 
 Valgrind's Callgrind counts the instructions in user space, without the control thread and the
 shard's periodic work, which grow with the time taken. Two costs that exist only under Valgrind are
@@ -320,10 +321,9 @@ def measure(
 ) -> dict[str, Row]:
     """The rows of the setup with this name."""
     setup = SETUPS[name]
+    suffix = setup.suffix + ", single requests" * (options.pipeline == 1)
     loads = {
-        command + setup.suffix: Load(
-            command, options.keys, options.pipeline or setup.pipeline
-        )
+        command + suffix: Load(command, options.keys, options.pipeline or setup.pipeline)
         for command in setup.commands
         if command in (options.only or COMMANDS)
     }
