@@ -143,6 +143,31 @@ for = \"10ms\"
 }
 
 #[test]
+fn a_campaign_resumes_its_own_seeds_and_shrinks_one_failure_of_each_invariant() {
+    let folder = folder();
+    let wrong = &SCENARIO.replace("expect = \"ok\"", "expect = \"refused\"");
+    let (broken, held) =
+        (file(&folder, "broken.toml", wrong), file(&folder, "held.toml", SCENARIO));
+    let run = |code, scenario: &str, name: &str, flags: &[&str]| {
+        let directory = folder.path().join(name);
+        sim(code, &[&["run", scenario, "--campaign", directory.to_str().unwrap()], flags].concat())
+    };
+    assert_says(&run(0, &held, "clean", &["--seeds", "2"]), &["held: 2 of 2 seeds"]);
+    run(1, &broken, "batch", &["--seeds", "2", "--from", "7"]);
+    // This is the record of a longer campaign that was stopped here.
+    let record = folder.path().join("batch/campaign.json");
+    let longer = fs::read_to_string(&record).unwrap().replace("\"seeds\":2", "\"seeds\":3");
+    fs::write(&record, longer).unwrap();
+    assert_says(&run(1, &broken, "batch", &[]), &["3 of 3 seeds", "3 seeds, such as 7, 8, 9"]);
+    let paths = fs::read_dir(folder.path().join("batch")).unwrap().map(|file| file.unwrap().path());
+    let shrunk: Vec<_> = paths.filter(|path| path.extension() == Some("toml".as_ref())).collect();
+    assert_eq!(shrunk.len(), 1);
+    sim(1, &["run", shrunk[0].to_str().unwrap()]);
+    assert_says(&run(2, &held, "batch", &[]), &["another build or scenario"]);
+    assert_says(&run(2, &broken, "batch", &["--seeds", "9"]), &["--seeds 3 --from 7"]);
+}
+
+#[test]
 fn faults_and_planted_bugs_are_listed() {
     let text = sim(0, &["list-faults", "-o", "table"]);
     assert!(text.contains("power_loss") && text.contains("disk_full"), "{text}");

@@ -76,13 +76,13 @@ pub(super) fn run(
     result.map(|()| summary)
 }
 
-fn ran(source: &Source, seed: u64) -> Ran {
+pub(super) fn ran(source: &Source, seed: u64) -> Ran {
     let ending = source.attempt(Some(seed), peerage_sim::rehearsal::Keep::Nothing);
     Ran::new(seed, ending.unwrap_or_else(|failure| Err(failure.to_string())))
 }
 
 /// Calls `work` for each seed on `jobs` threads, and `take` with the results in seed order.
-fn in_order<T: Send>(
+pub(super) fn in_order<T: Send>(
     seeds: Range<u64>,
     jobs: usize,
     stop: &AtomicBool,

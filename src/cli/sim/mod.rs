@@ -5,6 +5,7 @@
 
 mod account;
 mod builtin;
+mod campaign;
 mod clients;
 mod faults;
 mod files;

@@ -2,10 +2,12 @@
 
 use std::io::{self, Write};
 use std::ops::Range;
+use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use peerage_sim::rehearsal::Keep;
 
+use super::campaign::Campaign;
 use super::many::Out;
 use super::source::{Source, SourceFlags};
 use super::{many, verdict};
@@ -25,6 +27,7 @@ run.
 Examples:
   peerage sim run --seeds 2000 --jobs 2     seeds 1 to 2,000 with a summary
   peerage sim run --seeds 50 --from 1000    seeds 1,000 to 1,049
+  peerage sim run --campaign batch          fresh seeds; the same command resumes after a stop
   peerage sim run --seed 17                 one seed, with a detailed verdict
   peerage sim run cable.toml                a scenario file
   peerage sim run cable.toml --traffic t    with the saved output of `redis-cli monitor`
@@ -42,9 +45,16 @@ pub(super) struct Run {
     /// Number of seeds to run [default: 100, or a single run if a file is given]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// First seed
-    #[arg(long, value_name = "N", default_value_t = 1, requires = "seeds")]
-    from: u64,
+    /// First seed [default: 1]
+    #[arg(long, value_name = "N", requires = "seeds")]
+    from: Option<u64>,
+    /// Begin or resume a campaign in this directory: by default 5,000 seeds from a random start.
+    /// One failure of each invariant is shrunk at the end
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["seed", "hashes", "coverage"])]
+    campaign: Option<PathBuf>,
+    /// Maximum number of runs that a campaign spends on shrinking one failure
+    #[arg(long, value_name = "N", default_value_t = 1_000, requires = "campaign")]
+    shrink_runs: u64,
     /// Number of threads; it does not affect the results [default: one per core]
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -74,7 +84,7 @@ impl Run {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let source = self.source.read()?;
         let is_one = self.seed.is_some() || (self.source.has_file() && self.seeds.is_none());
-        if is_one {
+        if is_one && self.campaign.is_none() {
             return self.run_one(&source);
         }
         if self.reports.are_wanted() {
@@ -86,6 +96,11 @@ impl Run {
             drop(source.attempt(None, Keep::Nothing)?);
         }
         let jobs = self.jobs.map_or_else(many::cores, usize::from);
+        if let Some(directory) = &self.campaign {
+            let Self { from, seeds, shrink_runs, .. } = *self;
+            let campaign = Campaign { directory, source: &source, from, seeds, jobs, shrink_runs };
+            return campaign.run(self.output);
+        }
         let out = match self.output {
             _ if self.hashes => Out::Hashes,
             Shape::Text => Out::Told,
@@ -106,9 +121,10 @@ impl Run {
 
     fn range(&self) -> Result<Range<u64>, Failure> {
         let count = self.seeds.unwrap_or(SEEDS_DEFAULT);
-        let end = self.from.checked_add(count);
+        let from = self.from.unwrap_or(1);
+        let end = from.checked_add(count);
         let end = end.ok_or_else(|| Failure::Usage(String::from("seeds must fit in 64 bits")))?;
-        Ok(self.from..end)
+        Ok(from..end)
     }
 
     fn run_one(&self, source: &Source) -> Result<(), Failure> {

@@ -133,7 +133,7 @@ impl Shrink {
 
 /// Minimises `scenario` while `goes_on(runs so far)` is true. Returns `None` if the scenario
 /// passes, and the panic message as an error if the core panics.
-fn smaller(
+pub(super) fn smaller(
     scenario: Scenario,
     progress: &Progress,
     goes_on: &dyn Fn(u64) -> bool,
@@ -157,7 +157,7 @@ fn smaller(
 }
 
 /// The file's contents: a comment with the origin and the violation, then the scenario.
-fn heading(command: &str, shrunk: &Shrunk) -> String {
+pub(super) fn heading(command: &str, shrunk: &Shrunk) -> String {
     let mut text = format!("# Shrunk from: {command}\n# Violated: ");
     let mut columns = 9;
     for word in shrunk.violation.to_string().split_whitespace() {
@@ -171,11 +171,15 @@ fn heading(command: &str, shrunk: &Shrunk) -> String {
     format!("{}\n{}", text.trim_end(), shrunk.scenario.to_toml())
 }
 
-/// A file name made from the letters and digits of the scenario's name.
 fn default_path(name: &str) -> PathBuf {
+    PathBuf::from(REGRESSIONS).join(file_name(name))
+}
+
+/// A file name made from the letters and digits of a name.
+pub(super) fn file_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
     let name: String = name.chars().map(plain).collect();
-    PathBuf::from(REGRESSIONS).join(format!("{}.toml", name.trim_matches('_')))
+    format!("{}.toml", name.trim_matches('_'))
 }
 
 fn write(path: &PathBuf, text: &str) -> Result<(), Failure> {

@@ -29,7 +29,9 @@ pub(super) struct Ran {
     /// Descriptions of the violations.
     pub(super) broken: Vec<String>,
     /// The class of the worst one.
-    class: Option<Class>,
+    pub(super) class: Option<Class>,
+    /// The invariant of the first one.
+    pub(super) invariant: &'static str,
     has_excused_losses: bool,
     tally: Tally,
     acknowledged: u64,
@@ -78,6 +80,7 @@ impl Ran {
                     hash: None,
                     broken: vec![format!("the core panicked: {panic}")],
                     class: Some(Class::Safety),
+                    invariant: "panic",
                     has_excused_losses: false,
                     tally: Tally::default(),
                     acknowledged: 0,
@@ -95,6 +98,7 @@ impl Ran {
             hash: Some(outcome.trace.hash()),
             broken: outcome.violations.iter().map(ToString::to_string).collect(),
             class: Class::worst(&outcome),
+            invariant: outcome.violations.first().map_or("", |first| first.invariant),
             has_excused_losses: verdict::has_excused_losses(&outcome),
             tally: outcome.tally,
             acknowledged: outcome.acknowledged as u64,

@@ -1,7 +1,7 @@
 //! What a run's violations and excuses mean: whether answers were wrong or only missing, and
 //! whether anything was lost. The text, the JSON and the page all take that from here.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::clients::SCENARIO;
 use crate::oracle::Violation;
@@ -45,7 +45,7 @@ const OF_SAFETY: &[&str] = &[
 ];
 
 /// The kinds of violation, from the worst to the mildest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Class {
     /// An answer or the stored data was wrong.
