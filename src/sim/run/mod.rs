@@ -287,6 +287,7 @@ fn check_final_state(world: &mut World) {
     conversions::await_end(world);
     converged::await_convergence(world);
     intents::await_resolution(world);
+    spanning::heartbeats::check_at_rest(world);
     await_purges(world);
     // Read twice: the first round triggers read repair, and the second must find what the first
     // returned. First wait for retry markers to be collected, because that rewrites records.

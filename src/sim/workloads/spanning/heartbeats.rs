@@ -11,12 +11,16 @@ use std::ops::Range;
 use peerage_core::api::Capability;
 use rand::RngExt as _;
 
-use super::{FAST_STEP_US, SERIALIZABLE, SERVED, is_calm_since, last_reply, may_begin, step_us};
+use super::{
+    FAST_STEP_US, RECOVERY_US, SERIALIZABLE, SERVED, is_calm_since, last_reply, may_begin, step_us,
+};
 use crate::clients::family::ClientFamily;
 use crate::clients::io::Io;
 use crate::clients::resp::replies::Reply;
 use crate::clients::resp::words;
 use crate::machines::{Family, SimEvent};
+use crate::workloads::final_reads::finish_reads;
+use crate::world::World;
 
 pub(crate) const CONNECTIONS: usize = 3;
 const TRANSACTOR: usize = 0;
@@ -24,7 +28,7 @@ const COUNTER: usize = 1;
 const WEAK_WRITER: usize = 2;
 const JUDGED: &str = "SP2 a transaction succeeded beside steady writes";
 /// A trial begins at one in so many ticks.
-const TICKS_PER_TRIAL: u32 = 10;
+const TICKS_PER_TRIAL: u32 = 16;
 /// The most writes of a client in a trial that faults may prolong.
 const UNJUDGED_WRITES_MAX: u64 = 12;
 /// Between sites that are farther apart, a transaction may outlast its client's patience.
@@ -62,6 +66,33 @@ struct Trial {
 impl Heartbeats {
     pub(crate) fn new(connections: Range<usize>) -> Self {
         Self { connections, ..Self::default() }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.states == [State::Idle; CONNECTIONS]
+    }
+
+    fn begin_trial(&mut self, io: &mut Io<'_>, only_reads: bool) {
+        if !io.truth.history.supports_since(Capability::LockedReads, io.env.now_us) {
+            return;
+        }
+        let mut random = io.env.rng_now(Family::Wire, self.connections.start, 6);
+        let work = match (only_reads, random.random::<bool>()) {
+            (true, _) => "MGET @c @d",
+            (false, true) => "APPEND @a +, APPEND @b +, APPEND @c +, GET @d",
+            (false, false) => "APPEND @b +, SET @c 0, GETDEL @d",
+        };
+        self.trial = Trial {
+            number: self.trial.number + 1,
+            began_us: io.env.now_us,
+            only_reads,
+            nodes: std::array::from_fn(|_| random.random_range(0..io.hosts.len())),
+            writes: [0; CONNECTIONS],
+        };
+        let commands = format!("MULTI, GET @a, GET @b, {work}, EXEC");
+        self.send(io, TRANSACTOR, State::Transacting, &commands);
+        self.pause(io, COUNTER);
+        self.pause(io, WEAK_WRITER);
     }
 
     /// Sends commands that are separated by commas. An `@` stands for the prefix of the keys.
@@ -172,32 +203,31 @@ impl ClientFamily for Heartbeats {
     fn tick(&mut self, io: &mut Io<'_>) {
         (0..CONNECTIONS).for_each(|index| self.advance(io, index));
         let mut random = io.env.rng_now(Family::Wire, self.connections.start, 5);
-        if self.states != [State::Idle; CONNECTIONS]
-            || !may_begin(io)
-            || !io.truth.history.supports_since(Capability::LockedReads, io.env.now_us)
-            || !random.random_ratio(1, TICKS_PER_TRIAL)
-        {
-            return;
+        if self.is_idle() && may_begin(io) && random.random_ratio(1, TICKS_PER_TRIAL) {
+            self.begin_trial(io, random.random());
         }
-        let work = match random.random_range(0..4) {
-            0 => "APPEND @a +, APPEND @b +, APPEND @c +, GET @d",
-            1 => "APPEND @b +, SET @c 0, GETDEL @d",
-            _ => "MGET @c @d",
-        };
-        self.trial = Trial {
-            number: self.trial.number + 1,
-            began_us: io.env.now_us,
-            only_reads: work.starts_with("MGET"),
-            nodes: std::array::from_fn(|_| random.random_range(0..io.hosts.len())),
-            writes: [0; CONNECTIONS],
-        };
-        let commands = format!("MULTI, GET @a, GET @b, {work}, EXEC");
-        self.send(io, TRANSACTOR, State::Transacting, &commands);
-        self.pause(io, COUNTER);
-        self.pause(io, WEAK_WRITER);
     }
 
     fn end(&mut self, _io: &mut Io<'_>) {
         self.states = [State::Idle; CONNECTIONS];
+    }
+}
+
+/// Runs a trial of each kind on the healed cluster, because few seeds are calm for long before.
+pub(crate) fn check_at_rest(world: &mut World) {
+    if world.clients.family::<Heartbeats>().connections.is_empty() {
+        return;
+    }
+    world.truth.sample_health(&world.env, &world.hosts);
+    if !world.truth.health.is_calm_since(world.env.now_us) {
+        return;
+    }
+    world.run_until(world.env.now_us.max(world.truth.health.steady_since_us + RECOVERY_US));
+    for only_reads in [true, false] {
+        world.with_family(|beats: &mut Heartbeats, io| beats.begin_trial(io, only_reads));
+        finish_reads(world, |beats: &mut Heartbeats, io| {
+            (0..CONNECTIONS).for_each(|index| beats.advance(io, index));
+            (!beats.is_idle()).then(|| String::from("a key with steady writes"))
+        });
     }
 }
