@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::causality::Object;
 use crate::hash::{BucketId, Key, PartitionId, Token};
 
 /// The memory of one key in bytes, with its share of the tree.
@@ -43,6 +44,14 @@ impl ExpiredKeys {
         }
     }
 
+    /// Removes a key that was stored again, unless it still has only expired values.
+    #[inline]
+    pub(super) fn on_put(&mut self, key: &Key, object: &Object) {
+        if !self.keys.is_empty() && !object.has_only_expired(self.latest_ms) {
+            self.remove_key(key);
+        }
+    }
+
     pub(crate) fn contains(&self, token: Token) -> bool {
         self.keys.contains_key(&token)
     }
@@ -69,6 +78,20 @@ impl ExpiredKeys {
 mod tests {
     use super::*;
     use crate::shard::protocol::buckets::REFUSED_BUCKET;
+
+    #[test]
+    fn a_key_that_is_stored_again_counts_only_if_it_has_a_live_value() {
+        use crate::causality::{Dot, Entry};
+        let (key, value) =
+            (Key::plain("k"), Entry::register(Dot::default(), crate::time::Hlc(1), "v".into()));
+        for (expiry_ms, is_expired) in [(10, true), (11, false), (0, false)] {
+            let mut expired = ExpiredKeys::default();
+            expired.insert(key.token, (PartitionId(0), key.bucket), 10);
+            let entries = vec![Entry { expiry_ms, ..value.clone() }];
+            expired.on_put(&key, &Object { entries, ..Object::default() });
+            assert_eq!(expired.contains(key.token), is_expired, "{expiry_ms}");
+        }
+    }
 
     #[test]
     fn an_internal_record_with_the_same_token_leaves_a_key_expired() {
