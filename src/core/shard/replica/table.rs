@@ -28,7 +28,7 @@ pub trait Table {
         self.plain_event(key)
     }
 
-    /// Like `sole_event` for an entry from `page`, with its key's fingerprint. Returns `None` if the
+    /// Like `sole_event` for an entry from `page`, with its key's fingerprint. `None` if the
     /// key may belong to one of the `excluded` buckets.
     fn sole_version(&self, _entry: &IndexEntry, _excluded: &[BucketId]) -> Option<(u64, Dot)> {
         None
