@@ -103,9 +103,7 @@ class Setup(NamedTuple):
 SETUPS = {
     "one-node": Setup("", 1, 1, 16, tuple(COMMANDS)),
     "two-shards": Setup(", two shards", 1, 2, 16, ("SET", "GET")),
-    "three-nodes": Setup(
-        ", three nodes", 3, 1, 50, ("SET", "MGET", "DEL", "INCR", "HSET")
-    ),
+    "three-nodes": Setup(", three nodes", 3, 1, 50, ("SET", "MGET", "DEL", "INCR", "HSET")),
 }
 
 
@@ -119,9 +117,7 @@ class Load(NamedTuple):
     def pipelines(self) -> Iterator[list[list[str]]]:
         for first in range(0, self.keys, self.pipeline):
             numbers = range(first, min(first + self.pipeline, self.keys))
-            yield [
-                [word.format(it) for word in COMMANDS[self.command]] for it in numbers
-            ]
+            yield [[word.format(it) for word in COMMANDS[self.command]] for it in numbers]
 
     def send(self, connection: Connection) -> None:
         for pipeline in self.pipelines():
@@ -147,15 +143,11 @@ def warm_up(node: Node, load: Load) -> None:
         return False
 
     for pipeline in load.pipelines():
-        wait_for(
-            f"{load.command} to succeed", partial(succeeds, pipeline), TIMEOUT_SECONDS
-        )
+        wait_for(f"{load.command} to succeed", partial(succeeds, pipeline), TIMEOUT_SECONDS)
 
 
 @contextmanager
-def cluster(
-    binary: str, setup: Setup, prefix: Sequence[str] = ()
-) -> Iterator[list[Node]]:
+def cluster(binary: str, setup: Setup, prefix: Sequence[str] = ()) -> Iterator[list[Node]]:
     flags = ("--shards", setup.shards, "--partitions", PARTITIONS)
     # Not every release serves HTTP, which only the count of messages needs.
     is_plain = setup.nodes == 1 or bool(prefix)
@@ -172,24 +164,13 @@ def cluster(
 
 def callgrind(directory: Path, left_out: Sequence[str]) -> list[str]:
     """The command that profiles a node, without the functions that match `left_out`."""
-    words = [
-        "valgrind",
-        "--tool=callgrind",
-        "--collect-systime=yes",
-        "--compress-strings=no",
-    ]
+    words = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
     words += ["--quiet", f"--callgrind-out-file={directory}/%p"]
-    return [
-        *words,
-        *(f"--toggle-collect={name}" for name in left_out),
-        "--collect-atstart=yes",
-    ]
+    return [*words, *(f"--toggle-collect={name}" for name in left_out), "--collect-atstart=yes"]
 
 
 @contextmanager
-def profiled_cluster(
-    binary: str, setup: Setup, directory: Path
-) -> Iterator[list[Node]]:
+def profiled_cluster(binary: str, setup: Setup, directory: Path) -> Iterator[list[Node]]:
     with cluster(binary, setup, callgrind(directory, PERIODIC)) as nodes:
         # Under Valgrind, ordinary commands would enter the slow log. Early releases have none.
         with suppress(ErrorReply), nodes[0].connect() as connection:
@@ -205,9 +186,7 @@ def dump(nodes: list[Node], directory: Path) -> list[Path]:
     for profile in directory.iterdir():
         profile.unlink()
     pids = [str(node.process.pid) for node in nodes]
-    subprocess.run(
-        ["callgrind_control", "--dump", *pids], check=True, capture_output=True
-    )
+    subprocess.run(["callgrind_control", "--dump", *pids], check=True, capture_output=True)
     return [next(directory.glob(f"{pid}.*")) for pid in pids]
 
 
@@ -222,14 +201,8 @@ def read_profile(path: Path) -> Counts:
         elif name == "cfn":
             callee = value
         elif name == "calls" and callee.startswith(ALLOCATORS):
-            allocations += (
-                0 if caller.startswith(("mi_", "_mi_")) else int(value.split()[0])
-            )
-        elif (
-            COST_LINE.match(line)
-            and previous != "calls"
-            and not caller.startswith(LEFT_OUT)
-        ):
+            allocations += 0 if caller.startswith(("mi_", "_mi_")) else int(value.split()[0])
+        elif COST_LINE.match(line) and previous != "calls" and not caller.startswith(LEFT_OUT):
             # A position, then the counts, without trailing zeros. The line after "calls" is
             # skipped, because it repeats the costs of the callee.
             _, executed, called, *_ = [*line.split(), "0", "0"]
@@ -239,9 +212,7 @@ def read_profile(path: Path) -> Counts:
     return Counts(instructions, allocations, system_calls)
 
 
-def count_instructions(
-    nodes: list[Node], directory: Path, kept: str | None, load: Load
-) -> Row:
+def count_instructions(nodes: list[Node], directory: Path, kept: str | None, load: Load) -> Row:
     """If `kept` is given, the profiles are copied to paths that begin with it."""
     with nodes[0].connect() as connection:
         load.prepare(connection)
@@ -252,12 +223,8 @@ def count_instructions(
     counts = map(read_profile, profiles)
     if kept:
         for node, profile in zip(nodes, profiles):
-            shutil.copy(
-                profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1)
-            )
-    return {
-        name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))
-    }
+            shutil.copy(profile, f"{kept}-{load.command}" + f"-{node.name}" * (len(nodes) > 1))
+    return {name: sum(column) / load.keys for name, column in zip(MARGINS, zip(*counts))}
 
 
 def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
@@ -265,9 +232,7 @@ def count_growth(node: Node, load: Load, totals: Callable[[], Row]) -> Row:
         load.prepare(connection)
         before = totals()
         load.send(connection)
-        return {
-            name: (total - before[name]) / load.keys for name, total in totals().items()
-        }
+        return {name: (total - before[name]) / load.keys for name, total in totals().items()}
 
 
 def count_disk_work(nodes: list[Node], load: Load) -> Row:
@@ -286,9 +251,7 @@ def count_disk_work(nodes: list[Node], load: Load) -> Row:
 
 def count_messages(nodes: list[Node], load: Load) -> Row:
     def totals() -> Row:
-        sent = sum(
-            node.metrics().get("peerage_peer_messages_total", 0) for node in nodes
-        )
+        sent = sum(node.metrics().get("peerage_peer_messages_total", 0) for node in nodes)
         return {"peer messages": sent} if sent else {}
 
     # A command on one key is counted at that key's leader, which can be any node.
@@ -338,10 +301,7 @@ def measure(
         return rows
     stem = Path(binary).name + f"-{name}" * bool(setup.suffix)
     kept = options.profiles and str(options.profiles / stem)
-    with (
-        TemporaryDirectory() as path,
-        profiled_cluster(binary, setup, Path(path)) as nodes,
-    ):
+    with TemporaryDirectory() as path, profiled_cluster(binary, setup, Path(path)) as nodes:
         add(partial(count_instructions, nodes, Path(path), kept))
     with cluster(binary, setup) as nodes:
         add(partial(count_disk_work, nodes))
@@ -358,25 +318,13 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument(
-        "--keys", type=int, default=2400, help="requests per measurement"
-    )
-    parser.add_argument(
-        "--pipeline", type=int, help="requests sent at once; 16 or 50 by default"
-    )
-    parser.add_argument(
-        "--setup", action="append", choices=SETUPS, help="may be repeated"
-    )
-    parser.add_argument(
-        "--only", action="append", choices=COMMANDS, help="may be repeated"
-    )
-    parser.add_argument(
-        "--profiles", type=Path, help="a directory for Callgrind's files"
-    )
+    parser.add_argument("--keys", type=int, default=2400, help="requests per measurement")
+    parser.add_argument("--pipeline", type=int, help="requests sent at once; 16 or 50 by default")
+    parser.add_argument("--setup", action="append", choices=SETUPS, help="may be repeated")
+    parser.add_argument("--only", action="append", choices=COMMANDS, help="may be repeated")
+    parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
-    parser.add_argument(
-        "--record", action="store_true", help="make these counts the budgets"
-    )
+    parser.add_argument("--record", action="store_true", help="make these counts the budgets")
     options = parser.parse_args()
     if not shutil.which("callgrind_control"):
         sys.exit("Valgrind is not installed")
@@ -389,9 +337,7 @@ def main() -> None:
             counts = (f"{row[it]:,.6g}" if it in row else "" for it in MARGINS)
             print(f"| {binary} | {command} |", " | ".join(counts), "|", flush=True)
             if options.check:
-                failures += [
-                    f"{command} takes {it}" for it in excesses(row, budgets[command])
-                ]
+                failures += [f"{command} takes {it}" for it in excesses(row, budgets[command])]
         if options.record:
             budgets |= rows
             BUDGETS.write_text(json.dumps(budgets, indent=2) + "\n")

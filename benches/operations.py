@@ -57,9 +57,7 @@ def send(node: Node, *commands: Sequence[object]) -> list[Any]:
             return connection.pipeline(commands)
         return []
 
-    return wait_for(
-        f"{commands[0][0]} to succeed", attempt, TIMEOUT_SECONDS, POLL_SECONDS
-    )
+    return wait_for(f"{commands[0][0]} to succeed", attempt, TIMEOUT_SECONDS, POLL_SECONDS)
 
 
 def write(node: Node, numbers: range) -> None:
@@ -71,9 +69,7 @@ def write(node: Node, numbers: range) -> None:
 def records(node: Node) -> int:
     """The records that a node has appended since its start."""
     with node.connect() as connection:
-        return int(
-            connection.call("INFO", "storage").split("storage_records:")[1].split()[0]
-        )
+        return int(connection.call("INFO", "storage").split("storage_records:")[1].split()[0])
 
 
 def wait_written(nodes: list[Node], count: int) -> None:
@@ -93,25 +89,14 @@ class Cluster:
     """Each operation prepares itself, calls `begin`, and returns the number of its keys."""
 
     def __init__(self, nodes: list[Node], directory: Path, keys: int) -> None:
-        self.nodes, self.members, self.directory, self.keys = (
-            nodes,
-            nodes[:3],
-            directory,
-            keys,
-        )
+        self.nodes, self.members, self.directory, self.keys = (nodes, nodes[:3], directory, keys)
 
     def living(self) -> list[Node]:
-        return [
-            node
-            for node in self.nodes
-            if node.was_started and node.process.poll() is None
-        ]
+        return [node for node in self.nodes if node.was_started and node.process.poll() is None]
 
     def dump(self) -> None:
         pids = [str(node.process.pid) for node in self.living()]
-        subprocess.run(
-            ["callgrind_control", "--dump", *pids], check=True, capture_output=True
-        )
+        subprocess.run(["callgrind_control", "--dump", *pids], check=True, capture_output=True)
 
     def begin(self) -> None:
         self.dump()
@@ -120,14 +105,10 @@ class Cluster:
 
     def profiles(self) -> list[Path]:
         """A node's last profile stays empty until the node exits."""
-        return [
-            path for path in sorted(self.directory.iterdir()) if path.stat().st_size
-        ]
+        return [path for path in sorted(self.directory.iterdir()) if path.stat().st_size]
 
     def settle(self, count: int) -> None:
-        self.members[0].cli(
-            "cluster", "wait", "--nodes", count, timeout=TIMEOUT_SECONDS
-        )
+        self.members[0].cli("cluster", "wait", "--nodes", count, timeout=TIMEOUT_SECONDS)
 
     def start(self, *nodes: Node) -> None:
         for node in nodes:
@@ -176,9 +157,7 @@ class Cluster:
             command = ("SCAN", cursor or 0, "MATCH", "*777", "COUNT", 10_000)
             [(cursor, keys)] = send(self.members[0], command)
             found.update(keys)
-        assert len(found) == len(range(777, self.keys, 1000)), (
-            f"SCAN found {len(found)} keys"
-        )
+        assert len(found) == len(range(777, self.keys, 1000)), f"SCAN found {len(found)} keys"
         return self.keys
 
     def join(self) -> int:
@@ -194,9 +173,7 @@ class Cluster:
     def remove(self) -> int:
         self.begin()
         leaving = self.nodes[3]
-        self.members[0].cli(
-            "cluster", "remove", leaving.name, "--yes", timeout=TIMEOUT_SECONDS
-        )
+        self.members[0].cli("cluster", "remove", leaving.name, "--yes", timeout=TIMEOUT_SECONDS)
         leaving.process.wait(TIMEOUT_SECONDS)
         self.settle(3)
         return self.keys * 3 // 4
@@ -236,12 +213,8 @@ def measure(binary: str, options: argparse.Namespace) -> Iterator[tuple[str, Row
             cluster.dump()
             profiles = cluster.profiles()
             for number, profile in enumerate(profiles if options.profiles else []):
-                shutil.copy(
-                    profile, options.profiles / f"{Path(binary).name}-{name}-{number}"
-                )
-            instructions = sum(
-                read_profile(profile).instructions for profile in profiles
-            )
+                shutil.copy(profile, options.profiles / f"{Path(binary).name}-{name}-{number}")
+            instructions = sum(read_profile(profile).instructions for profile in profiles)
             yield name, {"instructions": round(instructions / keys)}
 
 
@@ -250,22 +223,12 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument(
-        "--keys", type=int, default=8000, help="the budgets are for the default"
-    )
-    parser.add_argument(
-        "--only", action="append", choices=OPERATIONS, help="may be repeated"
-    )
-    parser.add_argument(
-        "--restart", action="store_true", help="empty the caches for each row"
-    )
-    parser.add_argument(
-        "--profiles", type=Path, help="a directory for Callgrind's files"
-    )
+    parser.add_argument("--keys", type=int, default=8000, help="the budgets are for the default")
+    parser.add_argument("--only", action="append", choices=OPERATIONS, help="may be repeated")
+    parser.add_argument("--restart", action="store_true", help="empty the caches for each row")
+    parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
-    parser.add_argument(
-        "--record", action="store_true", help="make these counts the budgets"
-    )
+    parser.add_argument("--record", action="store_true", help="make these counts the budgets")
     options = parser.parse_args()
     if options.keys < 1000:
         parser.error("--keys must be at least 1000")
@@ -277,9 +240,7 @@ def main() -> None:
         for name, row in measure(binary, options):
             print(f"| {binary} | {name} | {row['instructions']:,} |", flush=True)
             if options.check:
-                failures += [
-                    f"{name} takes {excess}" for excess in excesses(row, budgets[name])
-                ]
+                failures += [f"{name} takes {excess}" for excess in excesses(row, budgets[name])]
             if options.record:
                 budgets[name] = row
                 BUDGETS.write_text(json.dumps(budgets, indent=2) + "\n")
