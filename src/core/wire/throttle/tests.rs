@@ -174,6 +174,14 @@ fn overload_keeps_the_server_busy_and_its_queue_short() {
 }
 
 #[test]
+fn a_bulk_load_hardly_delays_a_light_client_of_another_node() {
+    let mut model = Model::new(100, 2_000).with(1, 1, Class::Write, Kind::Heavy);
+    model.add(1, Class::Log, Kind::Light);
+    model.run(1_000);
+    model.expect(5_000, 95, 40);
+}
+
+#[test]
 fn a_constant_latency_does_not_limit_throughput() {
     let mut model = Model::new(100, 150_000).with(1, 4, Class::Log, Kind::Heavy);
     model.run(1_000);

@@ -93,7 +93,8 @@ impl Window {
     pub(super) fn new(LaneId { class, is_in_line }: LaneId) -> Self {
         let (first_units, units_min, slack_us, target_us_max) = match class {
             Class::Read => (128, 64, 40_000, 500_000),
-            Class::Write => (128, 64, 40_000, 700_000),
+            // A bulk load queues at every replica, and a light client may pass several such queues.
+            Class::Write => (128, 64, 20_000, 700_000),
             // These share their commits, but only those that have started.
             Class::Spanning if is_in_line => (256, 256, 50_000, 700_000),
             Class::Log | Class::Spanning | Class::Publish => (32, 32, 50_000, 700_000),
