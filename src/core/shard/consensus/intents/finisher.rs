@@ -1,29 +1,24 @@
 //! Finishes the transactions whose coordinators have gone silent, or are gone (`owners.rs`).
 //!
 //! Every replica watches its unsettled ledgers. For an intent or a decision that stays too long, it
-//! asks the home and resolves accordingly. The replicas of a partition take turns, but any number
-//! of them may do this at once, beside a coordinator that is only slow.
+//! asks the home and resolves accordingly (`finishing.rs`). The replicas of a partition take turns,
+//! but any number of them may do this at once, beside a coordinator that is only slow.
 //!
 //! The same watch times the locks of each partition, for health checks.
 
 use std::collections::BTreeMap;
 
+use super::finishing::{Added, Tries, distance_ms};
 use super::owners::Owners;
 use crate::api::Capability;
-use crate::causality::Actor;
 use crate::cluster::Health;
 use crate::hash::PartitionId;
 use crate::limits::LOCK_OVERDUE_MS;
-use crate::marks::sometimes;
-use crate::planted::{ExtraBug, planted};
-use crate::shard::calls::log_requests::submit_step;
-use crate::shard::calls::{Context, Event, Next, Operation, OperationId, Reader};
-use crate::shard::consensus::log::REQUEST_ROUND_TRIPS;
+use crate::shard::calls::{Context, Reader};
 use crate::shard::consensus::log_quorums;
 use crate::shard::protocol::ledger::{Intent, Ledger};
 use crate::shard::protocol::owners::Owner;
-use crate::shard::protocol::steps::{Action, AttemptId, Home, Resolution, Step, StepReply};
-use crate::shard::protocol::{Copies, Message};
+use crate::shard::protocol::steps::AttemptId;
 use crate::shard::replica::{Duty, Lookup};
 use crate::shard::view::ShardView;
 use crate::time::Mono;
@@ -42,15 +37,13 @@ const DECISION_MS: u64 = 3_000;
 /// The decision of a large transaction stays this many milliseconds for each partition, because its
 /// coordinator resolves a few partitions at a time.
 const PARTICIPANT_MS: u64 = 40;
-/// The timeout of a step, and the time between two tries, in milliseconds within one site.
-const STEP_MS: u64 = 3_000;
+/// The time between two tries, in milliseconds within one site.
 const RETRY_MS: u64 = 1_000;
-/// The most transactions that a shard begins to finish in one check of its ledgers.
-const STARTS_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub(crate) struct Finisher {
     pub(crate) owners: Owners,
+    tries: Tries,
     watched: BTreeMap<PartitionId, Watch>,
     next_survey: Option<Mono>,
     /// When a ledger was asked for from the disk.
@@ -75,19 +68,6 @@ struct FinishSchedule {
     next_try: Option<Mono>,
 }
 
-/// One try at finishing a transaction. If a step fails, a later try starts again.
-#[derive(Debug)]
-struct Finishing {
-    operation: OperationId,
-    id: AttemptId,
-    home: PartitionId,
-    /// The partition whose intent is overdue; `None` if a decision is.
-    locked: Option<PartitionId>,
-    /// The partitions that have yet to apply a commit.
-    unresolved: usize,
-    deadline: Mono,
-}
-
 impl Finisher {
     pub(crate) fn deadline(&self) -> Option<Mono> {
         self.next_survey
@@ -108,7 +88,7 @@ impl Finisher {
         if self.next_survey.is_none_or(|due| now < due) {
             return;
         }
-        let mut starts = 0;
+        self.tries.forget_ended(cx);
         self.watched.retain(|&partition, watch| {
             let Some(quorums) = log_quorums(cx, partition) else { return false };
             watch.time_locks(cx, partition);
@@ -116,7 +96,7 @@ impl Finisher {
             match cx.loader.get(cx.table, &key, Reader::Consensus).0 {
                 Lookup::Found(object) => {
                     let ledger = Ledger::of(&object).unwrap_or_default();
-                    watch.start_overdue(cx, partition, &ledger, &mut self.owners, &mut starts);
+                    watch.start_overdue(cx, partition, &ledger, &mut self.owners, &mut self.tries);
                     !ledger.is_settled() || watch.oldest_lock.is_some()
                 }
                 Lookup::Cold => {
@@ -160,7 +140,7 @@ impl Watch {
         partition: PartitionId,
         ledger: &Ledger,
         owners: &mut Owners,
-        starts: &mut usize,
+        tries: &mut Tries,
     ) {
         let (now, view, distance_ms) = (cx.now.mono, cx.view, distance_ms(cx));
         let before = view.replicas(partition).iter().take_while(|&&node| !view.is_me(node));
@@ -184,14 +164,17 @@ impl Watch {
                 schedule.orphaned.get_or_insert(now);
             }
             let due = schedule.orphaned.unwrap_or(until).min(until).plus_ms(turn_ms);
-            if due <= now && schedule.next_try <= Some(now) && *starts < STARTS_MAX {
-                *starts += 1;
-                // The first try may have succeeded without this replica hearing of it.
-                if schedule.next_try.is_some() && intent.is_some() {
-                    cx.partitions.awaiting_barrier.push(partition);
+            if due <= now && schedule.next_try <= Some(now) {
+                match tries.add(cx, id, partition, intent) {
+                    Added::NoRoom => {}
+                    added @ (Added::Now | Added::Before) => {
+                        // An earlier try may have succeeded without this replica hearing of it.
+                        if added == Added::Now && schedule.next_try.is_some() && intent.is_some() {
+                            cx.partitions.awaiting_barrier.push(partition);
+                        }
+                        schedule.next_try = Some(now.plus_ms(RETRY_MS + distance_ms));
+                    }
                 }
-                schedule.next_try = Some(now.plus_ms(RETRY_MS + distance_ms));
-                Finishing::begin(cx, id, partition, intent);
             }
             self.schedules.insert(id, schedule);
         }
@@ -211,80 +194,4 @@ fn patience_ms(view: &ShardView, intent: &Intent, distance_ms: u64) -> u64 {
     let may_run = member.is_some_and(|member| member.health == Health::Alive);
     let attempts = if may_run { u64::from(intent.id.number) + 1 } else { 1 };
     patience_ms.min(UNREACHABLE_MS * attempts + distance_ms)
-}
-
-fn distance_ms(cx: &Context<'_>) -> u64 {
-    REQUEST_ROUND_TRIPS * cx.latency.round_trips.longest_ms()
-}
-
-impl Finishing {
-    /// Begins to finish an intent in a partition, or else its decision.
-    fn begin(cx: &mut Context<'_>, id: AttemptId, partition: PartitionId, intent: Option<&Intent>) {
-        let (operation, deadline) = (cx.operations.open(), cx.now.mono);
-        let home = intent.map_or(Home { partition, log: Actor::default() }, |intent| intent.home);
-        let locked = intent.map(|_| partition);
-        let mut this =
-            Self { operation, id, home: home.partition, locked, unresolved: 0, deadline };
-        // A placeholder checks and writes nothing, so its home need not be asked.
-        let mut is_aborted = intent.is_some_and(|intent| intent.is_placeholder);
-        if planted(ExtraBug::IntentTimesOut) {
-            is_aborted = intent.is_some();
-        }
-        if is_aborted {
-            this.send(cx, partition, Action::Resolve(Resolution::Abort));
-        } else {
-            this.send(cx, home.partition, Action::Decide { log: home.log });
-        }
-        cx.wait(operation, Some(Box::new(this)));
-    }
-
-    fn send(&mut self, cx: &mut Context<'_>, partition: PartitionId, action: Action) {
-        let left_ms = u32::try_from(STEP_MS + distance_ms(cx)).expect("round trips are bounded");
-        self.deadline = cx.now.mono.plus_ms(left_ms.into());
-        let (origin, step) = (cx.origin_of(self.operation, 0), Step::new(self.id, action));
-        submit_step(cx, origin, partition, left_ms, step, Copies::Any(1));
-    }
-
-    /// Returns whether more replies are needed.
-    fn on_reply(&mut self, cx: &mut Context<'_>, reply: StepReply) -> bool {
-        match (reply, self.locked) {
-            (StepReply::Decided(resolution, _), Some(partition)) => {
-                let is_commit = resolution == Resolution::Commit;
-                sometimes!("a replica applied an intent for its coordinator", is_commit);
-                sometimes!("a replica aborted a transaction across partitions", !is_commit);
-                self.send(cx, partition, Action::Resolve(resolution));
-                return false;
-            }
-            (StepReply::Decided(Resolution::Commit, others), None) => {
-                self.unresolved = others.len();
-                for partition in others {
-                    self.send(cx, partition, Action::Resolve(Resolution::Commit));
-                }
-            }
-            (StepReply::Done(_), None) if self.unresolved > 0 => self.unresolved -= 1,
-            _ => return false,
-        }
-        if self.unresolved == 0 {
-            self.send(cx, self.home, Action::Forget);
-        }
-        self.unresolved > 0
-    }
-}
-
-impl Operation for Finishing {
-    type Owner = ();
-
-    fn wake(&self) -> Mono {
-        self.deadline
-    }
-
-    fn step(mut self: Box<Self>, cx: &mut Context<'_>, (): &mut (), event: Event) -> Next<Self> {
-        match event {
-            Event::Answer(_, Message::ForwardReply { reply, .. }) => {
-                self.on_reply(cx, StepReply::from_reply(*reply).ok()?).then_some(self)
-            }
-            Event::Timer => None,
-            Event::Answer(..) | Event::ViewChange | Event::RingChange => Some(self),
-        }
-    }
 }

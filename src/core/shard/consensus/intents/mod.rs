@@ -33,6 +33,7 @@
 //! A transaction that loses against plain writes locks its keys before it reads them (`pins.rs`).
 
 mod finisher;
+mod finishing;
 mod invariants;
 mod owners;
 mod permits;
