@@ -8,6 +8,8 @@ use crate::limits::{
 /// The keys and the bytes that even a busy cluster handles in a millisecond.
 const KEYS_PER_MS: usize = 10;
 const BYTES_PER_MS: usize = 1_024;
+/// The bytes of a large message that may be repeated in a millisecond.
+const REPEATED_BYTES_PER_MS: usize = 16 * 1024;
 /// The most commands of a transaction below feature level 5.
 const BATCH_COMMANDS_MAX: usize = 100_000;
 
@@ -76,6 +78,12 @@ impl Size {
         }
         let ms = self.keys.max(self.commands) / KEYS_PER_MS + self.bytes / BYTES_PER_MS;
         u32::try_from(ms).unwrap_or(u32::MAX).min(TIMEOUT_MS_MAX)
+    }
+
+    /// How long to wait before a message of this size is sent again, in milliseconds. Otherwise
+    /// copying it would keep both nodes from ever answering.
+    pub(crate) fn repeat_pause_ms(self) -> u64 {
+        if self.is_large() { (self.bytes / REPEATED_BYTES_PER_MS) as u64 } else { 0 }
     }
 
     /// Whether only the consensus logs can write it, and only from feature level 5 on.

@@ -8,7 +8,7 @@ use crate::hash::{BucketId, Key};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, Evaluated, Value, commands};
 use crate::shard::protocol::Message;
-use crate::shard::protocol::consensus::{Body, Done};
+use crate::shard::protocol::consensus::{Body, Done, Envelope};
 use crate::shard::replica::MemoryBudget;
 
 const MIB: usize = 1024 * 1024;
@@ -86,6 +86,69 @@ fn a_large_read_is_sent_once_although_its_leader_is_slow_to_answer() {
     }
     world.run_until(world.now.mono.plus_ms(10));
     assert!(matches!(value(&world.replies[&ticket]), Value::Array(all) if all.len() == 6));
+}
+
+/// Sends a write of 5 MiB through a replica that does not lead, and withholds all messages.
+fn begin_large_write() -> World {
+    let (mut world, element) = (with_list(1), "x".repeat(MIB));
+    let coordinator = world.place(&Key::plain("list")).1[2];
+    world.withheld = Some(Vec::new());
+    let words = [&["RPUSH", "list"][..], &[element.as_str(); 5][..]].concat();
+    world.ask(coordinator, 0, request(transaction(&words)));
+    world
+}
+
+/// For so many milliseconds, lets `edit` replace each message of a log by a sender, a receiver and
+/// a body, or drop it.
+fn intercept(
+    world: &mut World,
+    ms: u64,
+    mut edit: impl FnMut(usize, usize, Body) -> Vec<(usize, usize, Body)>,
+) {
+    for _ in 0..ms {
+        for (from, to, message) in world.withheld.take().unwrap() {
+            let Message::Consensus(envelope) = message else { continue };
+            let Envelope { partition, body } = *envelope;
+            for (from, to, body) in edit(from, to, body) {
+                let message = Message::Consensus(Box::new(Envelope { partition, body }));
+                world.transmit(from, world.nodes[to].id, message);
+            }
+        }
+        world.withheld = Some(Vec::new());
+        world.run_until(world.now.mono.plus_ms(1));
+    }
+}
+
+#[test]
+fn a_large_write_that_is_turned_away_is_not_repeated_at_once() {
+    let (mut world, mut attempts) = (begin_large_write(), 0);
+    let replicas = world.place(&Key::plain("list")).1;
+    let [first, second] = [0, 1].map(|index| world.nodes[replicas[index]].id);
+    intercept(&mut world, 500, |from, to, body| {
+        let Body::Submit { call, job, .. } = body else { return vec![(from, to, body)] };
+        attempts += usize::from(job.task.command().is_some());
+        let other = if to == replicas[0] { second } else { first };
+        vec![(to, from, Body::Done { call, result: Done::Elsewhere(Some(other)) })]
+    });
+    assert_eq!(attempts, 4);
+}
+
+#[test]
+fn a_large_vote_is_sent_once_to_a_candidate_that_keeps_asking() {
+    let (mut world, mut promises, mut announced) = (begin_large_write(), [0; 3], None);
+    intercept(&mut world, 100, |from, to, body| {
+        if let Body::Busy(ballot) = &body {
+            announced = Some((from, *ballot));
+        } else if let Body::Promise { vote: Some((_, entry)), .. } = &body {
+            promises[from] += usize::from(entry.bytes() > 4 * MIB);
+            return Vec::new();
+        } else if let Some((_, ballot)) = announced.filter(|(leader, _)| *leader == to) {
+            let prepares = (0..5).map(|_| (to, from, Body::Prepare { ballot }));
+            return prepares.chain([(from, to, body)]).collect();
+        }
+        vec![(from, to, body)]
+    });
+    assert_eq!(promises.into_iter().max(), Some(1));
 }
 
 #[test]

@@ -34,7 +34,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::log_requests::{Continuation, LogRequest};
 use crate::shard::calls::{Context, OperationId, Patience, Work};
 use crate::shard::protocol::consensus::{Body, Done, Envelope, Job};
-use crate::shard::protocol::steps::{Action, StepReply};
+use crate::shard::protocol::steps::{Action, Step, StepReply};
 use crate::shard::protocol::{CallId, byte};
 use crate::shard::replica::Condition;
 use crate::shard::view::{Quorum, ShardView};
@@ -448,7 +448,10 @@ impl Submission {
         if self.attempts < 3 {
             return self.attempt_in_time(cx, client);
         }
-        let pause_ms = cx.random.random_range(BACKOFF_MS..3 * BACKOFF_MS);
+        let task = &self.job.task;
+        let of_step = || Size::of_bytes(task.step().map_or(0, Step::bytes));
+        let size = task.command().map_or_else(of_step, Size::of_command);
+        let pause_ms = cx.random.random_range(BACKOFF_MS..3 * BACKOFF_MS) + size.repeat_pause_ms();
         self.wait_until(cx, client, Some(cx.now.mono.plus_ms(pause_ms)));
     }
 

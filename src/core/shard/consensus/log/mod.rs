@@ -21,6 +21,7 @@ use super::results::ResultCache;
 use super::timers::Alarm;
 use super::unchanged;
 use crate::api::deadline::Deadline;
+use crate::api::size::Size;
 use crate::api::{Capability, Lag, Replication};
 use crate::causality::{Dot, NodeId, PartitionClock};
 use crate::cluster::LayoutRingExt;
@@ -84,6 +85,8 @@ pub(super) struct Replica {
     /// The last ballot whose leader stepped down, and the successor that it named.
     handed_off: Option<(Ballot, NodeId)>,
     last_vote: LastVote,
+    /// The last promise that was sent, and when it may be repeated. It carries a whole entry.
+    last_promise: (Ballot, Mono),
     /// Whether this replica needs a barrier to end a guard from before its start.
     has_forgotten_guard: bool,
     /// When this replica last began to follow a new ballot.
@@ -567,6 +570,11 @@ impl Replica {
         if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
             self.acceptor.promise(env, ballot);
             let (vote, is_trusted) = (self.acceptor.vote().cloned(), status == VoterStatus::Voter);
+            if self.last_promise.0 == ballot && env.now() < self.last_promise.1 {
+                return;
+            }
+            let size = Size::of_bytes(vote.as_ref().map_or(0, |(_, entry)| entry.bytes()));
+            self.last_promise = (ballot, env.now().plus_ms(size.repeat_pause_ms()));
             if env.quorums.has_lost_majority()
                 && env.cx.view.supports(Capability::SurvivorReconciliation)
                 && let Some(survivor) = survivors::own_report(env)
