@@ -62,7 +62,7 @@ pub(crate) fn check(
 }
 
 /// How far a replica has applied the log of a partition.
-fn position(hosts: &Hosts, place: Place, id: PartitionId) -> Option<Dot> {
+pub(super) fn position(hosts: &Hosts, place: Place, id: PartitionId) -> Option<Dot> {
     let bases = hosts[place].process.as_ref()?.ready_replica(id)?.1.bases();
     bases.iter().filter(|(actor, _)| actor.is_log()).map(|(actor, seq)| Dot { actor, seq }).max()
 }

@@ -3,20 +3,23 @@
 //! The oracle reads the locks in the memory of each replica, whether a client waits for them or
 //! not. An owner is gone when no process runs its transaction. The time counts while healthy
 //! majorities of the lock's partition and of its home reach the replica, and no fault begins or
-//! ends. The bound grows by the latency of the messages and syncs that finish a transaction.
+//! ends. The bound grows by the latency and the processor time of finishing a transaction.
 //!
 //! A log may be slow to serve although it has such a majority: beside lost messages, a ring change
-//! or a fault that the nodes cannot see. The time that V2 allows for that is then added.
+//! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
+//! while the replica catches up with the log, because its lock stands in for the missing values.
 
 use std::collections::BTreeMap;
 use std::mem;
 
 use peerage_core::api::Capability;
+use peerage_core::causality::Dot;
 use peerage_core::cluster::{Layout, LayoutRingExt};
 use peerage_core::hash::PartitionId;
 use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
 
 use super::GroundTruth;
+use super::catch_up::position;
 use super::majority::Topology;
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
@@ -43,6 +46,9 @@ struct Orphan {
     /// Since when both logs have had majorities, and since when nothing has slowed them down.
     servable_us: u64,
     unhindered_us: u64,
+    /// How far the log had come by the first of these times.
+    goal: Option<Dot>,
+    bound_us: u64,
 }
 
 impl LockLifetimes {
@@ -53,6 +59,12 @@ impl LockLifetimes {
             self.next_sample_us = env.now_us + SAMPLE_US;
             self.sample(env, truth, hosts);
         }
+    }
+
+    /// Faults that were healed still hold events back until this time.
+    pub(crate) fn suspend_until(&mut self, until_us: u64) {
+        self.next_sample_us = self.next_sample_us.max(until_us);
+        self.orphans.clear();
     }
 
     fn sample(&mut self, env: &mut Env, truth: &mut GroundTruth, hosts: &Hosts) {
@@ -69,6 +81,9 @@ impl LockLifetimes {
         let options = &env.options;
         let hop_us =
             options.network.delay_max_us + options.disk_us + options.sites().latency_max_us();
+        let costs = env.costs();
+        let work_us = orphans.len() as u64 * (costs.input_us + costs.message_us);
+        let bound_us = BOUND_US + HOPS * (hop_us + work_us);
         let is_clear =
             options.network.is_reliable() && are_faults_known(&truth.health.topology, hosts);
         for holding @ (place, partition, intent) in orphans {
@@ -84,18 +99,24 @@ impl LockLifetimes {
             let is_current = |orphan: &Orphan| orphan.servable_us >= truth.health.topology_since_us;
             let mut orphan = known.get(&holding).copied().filter(is_current).unwrap_or_else(|| {
                 env.books.judge("SP7 a lock without an owner was timed");
-                Orphan { servable_us: now_us, unhindered_us: now_us }
+                let goal =
+                    (0..hosts.len()).filter_map(|other| position(hosts, other, partition)).max();
+                Orphan { servable_us: now_us, unhindered_us: now_us, goal, bound_us }
             });
-            if !is_clear || layout.is_changing() {
+            if !is_clear || layout.is_changing() || position(hosts, place, partition) < orphan.goal
+            {
                 orphan.unhindered_us = now_us;
             }
             let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
-            if now_us > since_us + BOUND_US + HOPS * hop_us {
+            if now_us > since_us + orphan.bound_us {
                 let (node, id, ms) =
                     (place + 1, partition.0, (now_us - orphan.servable_us) / 1_000);
                 let text = format!("in partition {id}, n{node} has kept {intent:?} for {ms} ms");
                 self.next_sample_us = u64::MAX;
                 return truth.violate(FREED, text);
+            }
+            if now_us > orphan.servable_us + orphan.bound_us {
+                env.books.judge("SP7 a lock stayed longer beside a slow log or a lagging replica");
             }
             self.orphans.insert(holding, orphan);
         }

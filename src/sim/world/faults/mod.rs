@@ -69,6 +69,7 @@ impl World {
         self.truth.clocks.observe("heal", &self.hosts, self.env.now_us);
         // Events for paused nodes and slow disks were deferred until then. Let them run now, or
         // they would reach a healthy node late.
+        self.lock_lifetimes.suspend_until(settled_us);
         self.run_until(settled_us);
     }
 
