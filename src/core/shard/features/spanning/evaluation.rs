@@ -226,7 +226,7 @@ impl Run<'_, '_> {
         let view = self.cx.view;
         let buckets = |id| view.upgraded_layout(Capability::Consensus, "MOVE")?.destination(id);
         let may_rerun = self.group.is_some()
-            || matches!(command, Command::Transaction(transaction) if has_only_scripts(transaction));
+            || matches!(command, Command::Transaction(own) if has_only_scripts(own));
         let mut keyspace = Keyspace::new(environment, fetches.values())
             .with_buckets(&buckets)
             .with_pages(source)

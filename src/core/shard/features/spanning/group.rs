@@ -220,7 +220,7 @@ impl Pass {
         let value_bytes_max = member.transaction().map_or(u64::MAX, |own| own.value_bytes_max);
         let mut result = Err(Stop::Cold);
         let used = keyspace.run_one(value_bytes_max, &mut |keyspace| {
-            result = member.run(keyspace, has_lost_watch)
+            result = member.run(keyspace, has_lost_watch);
         });
         let published = keyspace.take_published();
         let Some(used) = used.filter(|used| used.iter().all(|(key, _)| member.may_use(key))) else {
