@@ -133,6 +133,15 @@ impl Rollbacks {
         }
     }
 
+    /// A replica has voted for another write under a dot that was decided.
+    pub(super) fn note_fork(&mut self, partition: PartitionId) {
+        for rollback in &mut self.each {
+            if rollback.served.is_some() && rollback.rebuilt_us.is_none() {
+                rollback.forked.insert(partition);
+            }
+        }
+    }
+
     /// A clone that no member has admitted leaves nothing to rebuild.
     pub(crate) fn end_clone(&mut self, place: Place, now_us: u64) {
         for clone in self.each.iter_mut().filter(|rollback| rollback.is_clone_at(place)) {

@@ -20,7 +20,7 @@ impl Ordered {
     /// Remembers a slot that a replica has accepted.
     pub(super) fn on_proposal(
         &mut self,
-        history: &History,
+        history: &mut History,
         partition: PartitionId,
         slot: &Rc<AcceptedEntry>,
         put: PutId,
@@ -32,6 +32,10 @@ impl Ordered {
             for &dot in &item.dots {
                 let known = self.proposals.entry((partition, dot));
                 let known = known.or_insert_with(|| (Rc::clone(slot), put));
+                // Two deletes of one key look alike once they are stored, so L2 would miss them.
+                if self.decided.contains_key(&(partition, dot)) && !known.0.items.contains(item) {
+                    history.rollbacks.note_fork(partition);
+                }
                 if slot.outbids(&known.0) {
                     *known = (Rc::clone(slot), put);
                 }
