@@ -314,8 +314,19 @@ impl Throttle {
 
     #[inline]
     fn lane(&mut self, LaneId { class, is_in_line }: LaneId) -> &mut Lane {
-        let lanes = self.lanes.get_mut(usize::from(is_in_line));
-        lanes.and_then(|lanes| lanes.get_mut(class as usize)).expect("every class has two lanes")
+        let [free, in_line] = &mut self.lanes;
+        let [read, write, log, rewrite, script, spanning, publish, scan] =
+            if is_in_line { in_line } else { free };
+        match class {
+            Class::Read => read,
+            Class::Write => write,
+            Class::Log => log,
+            Class::Rewrite => rewrite,
+            Class::Script => script,
+            Class::Spanning => spanning,
+            Class::Publish => publish,
+            Class::Scan => scan,
+        }
     }
 
     fn refuse(&mut self, fault: Fault) -> Verdict {
