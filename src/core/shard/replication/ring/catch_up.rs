@@ -25,6 +25,9 @@ use crate::time::Mono;
 const LAG_MS_MAX: u64 = 2_000;
 /// The first pause between two questions, in milliseconds. It doubles up to [`RETRY_MS`].
 const PAUSE_MS_MIN: u64 = 100;
+/// With many questions the pause doubles further, up to this many milliseconds for each. A slow
+/// node could otherwise spend all its time on repeats.
+const QUESTION_MS: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct CatchUps {
@@ -170,7 +173,8 @@ impl Ring {
             questions.extend(peers.into_iter().filter(is_awaited).map(|node| (node, id)));
         }
         if !questions.is_empty() && now >= state.next_question {
-            state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, RETRY_MS);
+            let pause_ms_max = RETRY_MS.max(QUESTION_MS * questions.len() as u64);
+            state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, pause_ms_max);
             state.next_question = now.plus_ms(state.pause_ms);
             for (node, partition) in questions {
                 cx.send(Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
