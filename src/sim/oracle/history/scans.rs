@@ -48,11 +48,16 @@ impl History {
         let mut found = Vec::new();
         for (key, times) in &scan.listed {
             if *times > 1 {
-                found.push((key.clone(), format!("a scan returned the key {times} times")));
+                found.push((
+                    key.clone(),
+                    self.now_us,
+                    format!("a scan returned the key {times} times"),
+                ));
             }
             if self.keys.get(key).is_none_or(|facts| facts.by_value.is_empty()) {
                 found.push((
                     key.clone(),
+                    0,
                     String::from("a scan returned the key, but it was never written"),
                 ));
             }
@@ -69,11 +74,11 @@ impl History {
                     "a scan missed the key, although write {} was acknowledged earlier",
                     id.0
                 );
-                found.push((key, text));
+                found.push((key, self.began_us(id), text));
             }
         }
-        for (key, text) in found {
-            self.violate("Q1 a scan lists each key once", &key, text);
+        for (key, written_us, text) in found {
+            self.violate_write("Q1 a scan lists each key once", &key, written_us, text);
         }
     }
 
