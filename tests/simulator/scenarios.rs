@@ -145,7 +145,7 @@ for = \"10ms\"
 #[test]
 fn a_campaign_resumes_its_own_seeds_and_shrinks_one_failure_of_each_invariant() {
     let folder = folder();
-    let wrong = &SCENARIO.replace("expect = \"ok\"", "expect = \"refused\"");
+    let wrong = &SCENARIO.replace("\"ok\"", "\"refused\"").replace("[\"v\"]", "[]");
     let (broken, held) =
         (file(&folder, "broken.toml", wrong), file(&folder, "held.toml", SCENARIO));
     let run = |code, scenario: &str, name: &str, flags: &[&str]| {
