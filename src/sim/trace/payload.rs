@@ -291,11 +291,7 @@ fn open(message: &Message) -> (Vec<Key>, Parcel) {
             }
         }
         Message::Listing(list) => list.items().iter().for_each(|(key, object)| load(key, object)),
-        Message::PageReply { items, .. } => {
-            for (key, object) in items {
-                load(key, object);
-            }
-        }
+        Message::PageReply { items, .. } => items.iter().for_each(|(key, held)| load(key, held)),
         Message::Forward { request, .. } => keys.extend(keys_of(&request.op)),
         Message::Hold { work: HoldWork::Put { items, .. }, .. } => {
             keys.extend(items.iter().map(|(_, item)| item.key.clone()));
