@@ -118,7 +118,9 @@ impl Operation for FlushOp {
             Err(fault) => {
                 for (&bucket, marker) in self.flush.buckets.iter().zip(self.markers) {
                     unfinished.buckets.insert(bucket, FlushState::Failed(fault.code()));
-                    marker.into_iter().for_each(|marker| marker.delete(cx));
+                    if let Some(marker) = marker {
+                        marker.delete(cx);
+                    }
                 }
                 let failed =
                     InternalReply::FlushFailed { deleted: self.deleted, fault: fault.into() };
