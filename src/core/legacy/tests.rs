@@ -195,7 +195,7 @@ fn the_reason_of_a_fault_is_a_released_sentence() {
     let in_use =
         "a key is in use by unfinished transactions across partitions; nothing was applied; retry";
     let uncounted = "the subscribers of these channels must be counted first: ,612c";
-    let request_id = crate::api::RequestId(7);
+    let request_id = api::RequestId(7);
     let detail = "this attempt was not applied, but its request id is too old to rule out an \
         earlier one (if the id is new, the client's clock is behind)"
         .into();

@@ -18,7 +18,6 @@ use crate::api::collection::{Kind, Pair, Tree, list};
 use crate::api::{Fault, Upload};
 use crate::bounds::Bound;
 use crate::limits::COLLECTION_PAGE_BYTES;
-use crate::marks::sometimes;
 use crate::redis::{Refusal, aborted};
 
 /// Adds one part. After an error the keyspace must be dropped.
@@ -39,7 +38,6 @@ pub(super) fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Re
         if let Some(stored) = keyspace.take(before) {
             keyspace.set(after, stored);
         } else if !upload.is_first {
-            sometimes!("a part found its upload expired or incomplete");
             let reason = "the previous part of this upload is missing, or the upload has expired";
             return Err(aborted(String::from(reason)).into());
         }

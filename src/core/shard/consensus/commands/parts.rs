@@ -7,6 +7,7 @@ use crate::api::collection::parts::{Part, Position, Reader};
 use crate::api::{Download, Fault, Read, Reply, Upload, Written};
 use crate::causality::encode_context;
 use crate::limits::COLLECTION_PART_BYTES;
+use crate::marks::sometimes;
 use crate::redis::eval::{Environment, Stop, upload};
 
 /// The bytes of a part that are copied in one step.
@@ -73,6 +74,8 @@ pub(crate) fn write_part(
 ) -> Result<Reply, Stop> {
     let environment = Environment { value_bytes_max: part.bytes_max, ..workspace.environment() };
     let existed = workspace.value(&part.key).is_some();
+    let is_gone = !part.is_first && part.staging.iter().all(|key| workspace.value(key).is_none());
+    sometimes!("a part found its upload expired or incomplete", is_gone && !part.is_cancelled);
     let source = &mut |id| workspace.page(store, id);
     let keys = part.staging.iter().chain([&part.key]);
     let mut keyspace = workspace.load(environment, keys, false).with_pages(source);
