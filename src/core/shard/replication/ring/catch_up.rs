@@ -25,8 +25,7 @@ use crate::time::Mono;
 const LAG_MS_MAX: u64 = 2_000;
 /// The first pause between two questions, in milliseconds. It doubles up to [`RETRY_MS`].
 const PAUSE_MS_MIN: u64 = 100;
-/// With many questions the pause doubles further, up to this many milliseconds for each. A slow
-/// node could otherwise spend all its time on repeats.
+/// The time that a slow node may need for each question, in milliseconds.
 const QUESTION_MS: u64 = 4;
 
 #[derive(Debug, Default)]
@@ -36,6 +35,8 @@ pub(super) struct CatchUps {
     started: Option<Mono>,
     next_question: Mono,
     pause_ms: u64,
+    /// The last of the questions that each node has yet to answer, and by when it should have.
+    unanswered: BTreeMap<NodeId, (PartitionId, Mono)>,
     /// Whether the node was in a minority at the last round.
     was_in_minority: bool,
     /// Whether some partition could not do without another replica, at the last round.
@@ -59,6 +60,23 @@ struct CatchUp {
 }
 
 impl CatchUps {
+    /// Asks one node for clocks. While that node may be working through earlier questions, only the
+    /// last of those is repeated, or a slow node would spend all its time on repeats.
+    fn ask(&mut self, cx: &mut Context<'_>, questions: &[(NodeId, PartitionId)]) {
+        let Some(&(node, last)) = questions.last() else { return };
+        let now = cx.now.mono;
+        let mut send = |partition| {
+            cx.send(Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
+        };
+        if let Some(&(earlier, _)) = self.unanswered.get(&node).filter(|(_, due)| now < *due) {
+            return send(earlier);
+        }
+        self.unanswered.insert(node, (last, now.plus_ms(QUESTION_MS * questions.len() as u64)));
+        for &(_, partition) in questions {
+            send(partition);
+        }
+    }
+
     /// Updates `lagging`, and returns the clocks to ask for.
     fn advance_comparisons(&mut self, cx: &Context<'_>) -> BTreeSet<(NodeId, PartitionId)> {
         let mut questions = BTreeSet::new();
@@ -104,6 +122,7 @@ impl Ring {
         if !cx.view.replicas(id).contains(&from) {
             return;
         }
+        self.catch_ups.unanswered.retain(|&node, &mut (last, _)| (node, last) != (from, id));
         let log = self.catch_ups.logs.entry(id).or_default();
         if log.heard.insert(from) && !log.is_current {
             // Answers are still arriving, so the other questions are probably not lost.
@@ -173,11 +192,11 @@ impl Ring {
             questions.extend(peers.into_iter().filter(is_awaited).map(|node| (node, id)));
         }
         if !questions.is_empty() && now >= state.next_question {
-            let pause_ms_max = RETRY_MS.max(QUESTION_MS * questions.len() as u64);
-            state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, pause_ms_max);
+            state.pause_ms = (2 * state.pause_ms).clamp(PAUSE_MS_MIN, RETRY_MS);
             state.next_question = now.plus_ms(state.pause_ms);
-            for (node, partition) in questions {
-                cx.send(Seq(0), node, Message::Ring(RingMessage::AskClock { partition }));
+            let questions: Vec<_> = questions.into_iter().collect();
+            for of_node in questions.chunk_by(|one, other| one.0 == other.0) {
+                state.ask(cx, of_node);
             }
         }
     }
