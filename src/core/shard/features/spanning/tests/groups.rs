@@ -74,7 +74,7 @@ fn a_member_cannot_use_another_members_key_outside_its_scope() {
 
 #[test]
 fn members_with_request_ids_take_effect_once_however_they_are_retried() {
-    let keys = ["c", "d", "e"];
+    let keys = ["c", "d", "f"];
     let request = |index: usize| named(index, multi(&format!("INCR {} | INCR a", keys[index])));
     for (level, commits) in [(5, 4), (6, 2)] {
         let world = &mut cluster(16, 200).at_level(level);

@@ -257,7 +257,7 @@ fn scripts_that_wait_for_one_key_share_a_commit_and_get_their_own_results() {
     assert_eq!(values, [number(1), number(2), numbers([3, 4]), error, number(5)]);
     assert_eq!(counts(&world, 0), SpanningCounts { commits: 2, conflicts: 0, aborts: 0 });
     // One runs at once, and the others need two groups.
-    at_once(&mut world, vec![without_multi(ADD_JOB); 300]);
+    at_once(&mut world, vec![multi("INCR a | INCR b"); 300]);
     assert_eq!((counts(&world, 0).commits, run(&mut world, "INCR a")), (5, numbers([306])));
 }
 
