@@ -642,7 +642,12 @@ impl Process {
                 return;
             }
             for event in events {
+                let is_start = matches!(event, Event::Recovered(_));
                 self.on_event(now, event, out);
+                // A process that refuses to start has ended, whatever else its log reports.
+                if is_start && self.running.is_none() {
+                    return;
+                }
             }
         }
     }
