@@ -289,6 +289,8 @@ bugs! {
     RenameKeepsPageOwner = "rename-keeps-page-owner",
     /// A script lists keys without its own writes. SP9.
     ListingHidesOwnWrites = "listing-hides-own-writes",
+    /// A key that a script lists and then overwrites counts as set blindly. K1.
+    ListingIsNoRead = "listing-is-no-read",
     /// The collector of pages deletes no leaves. G2.
     CollectorSkipsLeaves = "collector-skips-leaves",
     /// A key that a script did not declare is taken to be absent. M1.

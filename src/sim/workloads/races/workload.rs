@@ -51,7 +51,7 @@ pub(super) enum Form {
     LoopScript,
     AbortedScript,
     /// A script that declares no key, answers its first command, an `EXISTS`, with `KEYS`, and runs
-    /// its last on the other key of the round. Only a single-partition database accepts it.
+    /// its last on the other key of the round.
     Undeclared,
 }
 

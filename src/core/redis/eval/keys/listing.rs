@@ -194,6 +194,14 @@ fn page(
             None => keys.remove(key),
         };
     }
+    // A leader holds all keys of its bucket. A coordinator would take a later SET for blind.
+    let mut needs_check = listing.coverage.is_some();
+    if planted(ExtraBug::ListingIsNoRead) {
+        needs_check = false;
+    }
+    if needs_check {
+        keyspace.read_listed(&first, next);
+    }
     Ok((keys.into_iter().collect(), next.unwrap_or_default()))
 }
 

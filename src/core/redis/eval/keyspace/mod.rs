@@ -25,7 +25,7 @@ use crate::api::collection::paged::{PageSource, Paged};
 use crate::api::transaction::Transaction;
 use crate::api::{Capability, Expiry, Fault, PlacedBucket, Rejection};
 use crate::causality::has_expired;
-use crate::hash::{BucketId, Key};
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_KEYS_MAX, COLLECTION_PAGE_BYTES, LARGE_SCRIPT_KEY_STEPS,
     SCRIPT_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_OUTPUT_BYTES_MAX,
@@ -260,6 +260,19 @@ impl<'k> Keyspace<'k> {
         Ok(states.fold((0, 0), |(before, now), (_, state)| {
             (before + usize::from(state.existed), now + usize::from(state.stored.is_some()))
         }))
+    }
+
+    /// Marks the loaded keys from `first` until the token `end` as read, because a listing shows
+    /// whether they exist.
+    pub(super) fn read_listed(&mut self, first: &Key, end: Option<Token>) {
+        let listed =
+            self.keys.iter_from(first).take_while(|(key, _)| end.is_none_or(|end| key.token < end));
+        let unread = listed.filter(|(key, state)| {
+            key.bucket == first.bucket && !state.was_read && state.change != Change::Value
+        });
+        for key in unread.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.read(&key);
+        }
     }
 
     /// Its keys from this one on, each with its type if it has a value.
