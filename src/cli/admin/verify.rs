@@ -335,7 +335,8 @@ impl Findings {
              shows unreachable nodes"
         } else {
             "anti-entropy may not repair a replica that has diverged: if it stays so, empty that \
-             node's data directory and start it with --replace"
+             node's data directory and start it with --replace. If `peerage status` reports a late \
+             rollback, wait instead: that replica may be the right one, and a repair follows"
         };
         let mut replicas = self.different.iter().flat_map(|different| &different.replicas);
         let is_unanswered = replicas.any(|(_, state, _)| state == "no_answer");

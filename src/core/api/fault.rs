@@ -184,7 +184,7 @@ pub enum Fault {
     /// Replicas of this key are corrupt or rebuilding. If retries fail, restore or rewrite the key.
     #[error(
         "the record of this key is corrupt or being rebuilt on {damaged} of its replicas, and too \
-         few others can serve it"
+         few others can serve it; try again, and see `peerage status` for what a rebuild waits for"
     )]
     Damaged {
         /// Number of replicas whose record is corrupt or being rebuilt.
