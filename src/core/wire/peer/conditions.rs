@@ -27,7 +27,7 @@ pub fn take_conditions(buffer: &mut BytesMut) -> Result<Option<Conditions>, Fram
     if buffer.get(PREFIX_BYTES) != Some(&kind::CONDITIONS) {
         return Ok(None);
     }
-    match take_body(buffer, HEADER_BYTES + 1)?.as_ref().map(|(_, payload)| &payload[..]) {
+    match take_body(buffer, HEADER_BYTES + 2)?.as_ref().map(|(_, payload)| &payload[..]) {
         None => Ok(None),
         Some(&[bits]) => Ok(Some(Conditions(bits.into()))),
         Some(&[low, high]) => Ok(Some(Conditions(u16::from_le_bytes([low, high])))),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::intents::{born, read, run, step};
+use super::intents::{read, run, step, with_owner};
 use super::*;
 use crate::api::Outcome;
 use crate::shard::protocol::steps::Step;
@@ -23,7 +23,8 @@ fn two_replicas() -> (World, [usize; 2]) {
 
 /// Reserves the counter for a transaction, and then moves the nodes apart.
 fn reserve(world: &mut World, patience_ms: u32) {
-    run(world, &counter(), Step { patience_ms, ..step(born(1), &counter(), read()) });
+    let id = with_owner(world);
+    run(world, &counter(), Step { patience_ms, ..step(id, &counter(), read()) });
     world.set_round_trip(ROUND_TRIP_MS);
 }
 

@@ -11,7 +11,9 @@ use crate::api::{Consistency, Fault, Known};
 use crate::causality::Actor;
 use crate::limits::{INTENT_PATIENCE_MS, INTENTS_MAX};
 use crate::shard::calls::log_requests::submit_step;
+use crate::shard::calls::{self, Context, Next, Operation};
 use crate::shard::protocol::ledger::Ledger;
+use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::steps::{
     Action, AttemptId, Change, Fetched, Home, KeyUse, KeyValue, Part, Permit, RequestName,
     Resolution, Step, StepReply, Wanted,
@@ -19,7 +21,7 @@ use crate::shard::protocol::steps::{
 use crate::shard::protocol::{Copies, LEDGER_BUCKET, Origin, Output, Ticket, encode};
 use crate::shard::replica::Table;
 use crate::shard::tests::harness::world::{Open, delete};
-use crate::time::Hlc;
+use crate::time::{Hlc, Mono};
 
 const COORDINATOR: usize = 2;
 const TIMEOUT_MS: u32 = 5_000;
@@ -92,6 +94,31 @@ fn home_key() -> Key {
 
 pub(super) fn born(time: u64) -> AttemptId {
     AttemptId { age: Arrival { time: Hlc(time), serial: 0 }, number: 0 }
+}
+
+/// A coordinator that keeps running, and sends nothing by itself.
+#[derive(Debug)]
+struct IdleOwner;
+
+impl Operation for IdleOwner {
+    type Owner = ();
+
+    fn wake(&self) -> Mono {
+        Mono(u64::MAX)
+    }
+
+    fn step(self: Box<Self>, _: &mut Context<'_>, (): &mut (), _: calls::Event) -> Next<Self> {
+        Some(self)
+    }
+}
+
+/// An attempt whose owner is never found to be gone.
+pub(super) fn with_owner(world: &mut World) -> AttemptId {
+    let operations = &mut world.nodes[COORDINATOR].units[0].shard.shared.operations;
+    let id = operations.open();
+    operations.wait(id, IdleOwner.wake(), Box::new(IdleOwner));
+    let serial = Owner::serial_for(operations.call(id, 0));
+    AttemptId { age: Arrival { time: Hlc(1), serial }, number: 0 }
 }
 
 pub(super) fn read() -> Action {
@@ -381,4 +408,14 @@ fn a_partition_records_a_bounded_number_of_transactions() {
     }
     commits.retain(|&it| matches!(reply_to(world, it), Reply::Fault(Fault::Overloaded { .. })));
     assert_eq!(commits.len(), 1);
+}
+
+#[test]
+fn a_long_reservation_lasts_only_while_its_owner_runs() {
+    for runs in [true, false] {
+        let mut world = two_logs();
+        let id = if runs { with_owner(&mut world) } else { born(1) };
+        run(&mut world, &counter(), Step { patience_ms: 20_000, ..step(id, &counter(), read()) });
+        assert_eq!(world.call(0, increment()).has_written(), !runs);
+    }
 }
