@@ -56,6 +56,8 @@ pub enum Subcode {
     BucketNotEmpty,
     /// The replicas have dropped request ids that are as new as this one.
     IdTooOld,
+    /// The same, for the results that a consensus log keeps.
+    ResultsDropped,
     NoBucket,
     /// The command, or this form of it, is not served.
     NotSupported,
@@ -147,6 +149,7 @@ impl Subcode {
             Self::BucketNeedsConversion => "BUCKET_CONVERT",
             Self::BucketNotEmpty => "is not empty",
             Self::IdTooOld => ID_TOO_OLD,
+            Self::ResultsDropped => "the results of requests as old as this one were dropped",
             Self::NoBucket => "no such bucket; see `peerage bucket list`",
             Self::NotSupported => "not supported",
             Self::NothingApplied => "nothing was applied",

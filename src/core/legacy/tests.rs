@@ -187,6 +187,12 @@ fn a_broadcast_is_forwarded_to_the_partition_with_the_number_of_its_shard() {
 }
 
 #[test]
+fn nobody_is_advised_to_resend_an_id_that_is_too_old() {
+    let text = FaultReason::IdTooOld(api::RequestId(7)).into_fault().to_string();
+    assert!(text.contains("a new request id") && !text.contains("resend"), "{text}");
+}
+
+#[test]
 fn the_reason_of_a_fault_is_a_released_sentence() {
     let unavailable =
         |text: &str| Fault::Unavailable { needed: 1, answered: 0, detail: text.into() };

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use super::commands::{self, Workspace};
 use super::env::Env;
 use super::recent::{self, RecentResults};
-use crate::api::{Command, Fault, Known, Reply, RequestId, Settled};
+use crate::api::{Command, Fault, Known, Reply, RequestId, Settled, Subcode};
 use crate::bounds::Bound;
 use crate::causality::{Actor, Dot, Object};
 use crate::hash::{Fingerprint, Key, Token, fold};
@@ -360,7 +360,7 @@ impl<'a> RoundResults<'a> {
         }
         (self.may_have_dropped(id) == Some(true)).then(|| {
             sometimes!("a request was older than the results of its log");
-            let detail = String::from("the results of requests as old as this one were dropped");
+            let detail = Subcode::ResultsDropped.to_string();
             Reply::Fault(Fault::OutcomeUnknown { request_id: id, detail })
         })
     }

@@ -12,6 +12,7 @@ use crate::time::{Mono, Now};
 
 /// The status of a shard at one instant.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct ShardStatus {
     /// The conditions that hold for any of its replicas, except those that the ring reports.
     pub(crate) conditions: Vec<Condition>,

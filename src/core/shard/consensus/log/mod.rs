@@ -499,9 +499,7 @@ impl Replica {
                     leader.former_replicas.on_epoch(from, epoch);
                 }
             }
-            Body::Done { .. } | Body::AskRingEpoch | Body::Owner(_) => {
-                unreachable!("these need no log")
-            }
+            Body::Done { .. } | Body::AskRingEpoch | Body::Owner(_) => unreachable!("needs no log"),
         }
     }
 
