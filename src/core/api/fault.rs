@@ -243,7 +243,10 @@ pub enum Fault {
 fn advice(id: RequestId, detail: &str) -> &'static str {
     if Subcode::BucketChangeTimedOut.is_in(detail) {
         "`peerage bucket list` shows the bucket, and the command is safe to repeat"
-    } else if Subcode::IdTooOld.is_in(detail) || Subcode::ResultsDropped.is_in(detail) {
+    } else if Subcode::IdTooOld.is_in(detail)
+        || Subcode::ResultsDropped.is_in(detail)
+        || Subcode::Outdated.is_in(detail)
+    {
         "read the key before writing it again with a new request id"
     } else if id.is_given() {
         "resend it to any node with the same request id"

@@ -63,6 +63,8 @@ pub enum Subcode {
     NotSupported,
     /// The text itself says that the request had no effect.
     NothingApplied,
+    /// The first attempt of a write is too old to be ordered with the consensus log.
+    Outdated,
     /// The token has the role, but its scope excludes the request.
     OutOfScope,
     /// A retry is known to have been applied, but cannot get its first reply.
@@ -153,6 +155,7 @@ impl Subcode {
             Self::NoBucket => "no such bucket; see `peerage bucket list`",
             Self::NotSupported => "not supported",
             Self::NothingApplied => "nothing was applied",
+            Self::Outdated => "its first attempt was stored over a minute before",
             Self::OutOfScope => "no permission",
             Self::ResultForgotten => "an earlier attempt was applied, and",
             Self::TooFewReplicas => "too few replicas",

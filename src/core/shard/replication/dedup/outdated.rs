@@ -5,7 +5,7 @@
 //! of such a write, or of a round that may make one, does not count for the retry. Every majority
 //! has such a replica, and the outcome stays unknown.
 
-use crate::api::{Fault, RequestId};
+use crate::api::{Fault, RequestId, Subcode};
 use crate::causality::{Entry, Object, backdated};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -27,9 +27,8 @@ pub(crate) fn check(
     if written.is_none_or(|written| !may_lose(cx, partition, key, held, written)) {
         return Ok(());
     }
-    let detail = "its first attempt was stored over a minute before another write of the key, \
-        which may have missed it; read the key";
-    Err(Fault::OutcomeUnknown { request_id, detail: String::from(detail) })
+    let detail = format!("{} another write, which may have missed it", Subcode::Outdated);
+    Err(Fault::OutcomeUnknown { request_id, detail })
 }
 
 /// Whether a replicated write is outdated here. A logged batch must be completed at any age.
