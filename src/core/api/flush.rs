@@ -60,6 +60,9 @@ impl fmt::Display for FlushStatus {
             FlushState::Failed(code) => write!(f, "failed ({code})")?,
             FlushState::Interrupted => f.write_str("was interrupted when this node stopped")?,
         }
-        f.write_str(", so old keys may remain; repeat it on this node")
+        f.write_str(
+            ", so old keys may remain unless the bucket was flushed since; a flush on this node \
+             ends this note, and deletes the newer keys too",
+        )
     }
 }
