@@ -221,7 +221,7 @@ fn scripts_across_partitions_share_a_request_only_with_each_other() {
 #[test]
 fn enough_scripts_across_partitions_start_at_once_to_share_a_commit() {
     let mut throttle = crate::wire::throttle::Throttle::default();
-    for (first, script, expected) in [(0, "EVALSHA s 2 a b", 32), (50, "EVALSHA s 1 a", 2)] {
+    for (first, script, expected) in [(0, "EVALSHA s 2 a b", 50), (50, "EVALSHA s 1 a", 2)] {
         let started = (first..first + 50).filter(|&sender| {
             let mut driver = at_level_5(false);
             driver.send(script);
