@@ -375,11 +375,19 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
         return own::put_explained(writer, explained, contents);
     }
     let hits = replies.iter().filter(|it| matches!(it, Reply::Written(it) if it.existed)).count();
-    let fault =
-        replies.iter().find_map(|it| if let Reply::Fault(it) = it { Some(it) } else { None });
+    let faults = replies
+        .iter()
+        .filter_map(|reply| if let Reply::Fault(fault) = reply { Some(fault) } else { None });
+    // A refusal promises that nothing was applied, so it must not hide the fate of another key.
+    let is_refusal = |fault: &Fault| !matches!(fault, Fault::OutcomeUnknown { .. });
+    let fault = faults.min_by_key(|&fault| is_refusal(fault));
     match (body, fault) {
         (Body::Deleted, Some(fault)) if replies.len() > 1 => {
-            let line = error_line(fault);
+            let line = if hits > 0 && is_refusal(fault) {
+                format!("UNKNOWN the command was applied in part; for one of its keys, {fault}")
+            } else {
+                error_line(fault)
+            };
             let asked = replies.len();
             writer.error(&format!("{line}; {hits} of the {asked} keys were deleted"));
         }
