@@ -296,7 +296,10 @@ impl AntiEntropy {
         while self.comparing.len() < comparisons_max(cx.view)
             && let Some((partition, node)) = self.requested.pop_first()
         {
-            self.on_compare_keys(cx, ring, node, partition);
+            // A comparison with a node that has gone since would keep its place until it times out.
+            if cx.view.reaches(node) {
+                self.on_compare_keys(cx, ring, node, partition);
+            }
         }
     }
 
