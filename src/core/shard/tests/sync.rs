@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::harness::world::{Faults, World, delete, get, put};
+use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::convergent::chunks::chunk_key;
 use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
@@ -554,6 +554,21 @@ fn many_corrupt_records_are_repaired_within_seconds() {
     let left = keys.iter().filter(|key| world.table(1, key).is_corrupt(key)).count();
     assert_eq!(left, 0);
     check_equal(&mut world, &keys);
+}
+
+#[test]
+fn no_queued_comparison_waits_for_a_node_that_has_died() {
+    let mut world = World::new(7, 3, 1, 3, 4, CALM);
+    world.run();
+    for partition in (0..4).map(PartitionId) {
+        let message = Message::CompareKeys { partition };
+        world.step(0, 0, Input::Peer { from: node_id(2), message });
+    }
+    assert_ne!(world.nodes[0].units[0].shard.waiting(), (0, 0));
+    world.crash(2);
+    world.publish();
+    world.run_until(world.now.mono.plus_ms(4_000));
+    assert_eq!(world.nodes[0].units[0].shard.waiting(), (0, 0));
 }
 
 #[test]
