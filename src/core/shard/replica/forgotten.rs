@@ -40,17 +40,20 @@ struct CopyDate {
     is_stored: bool,
 }
 
-/// In milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct NewestDate(Option<u64>);
+pub(super) struct NewestDate {
+    /// In milliseconds since the Unix epoch.
+    date_ms: Option<u64>,
+    raised: Mono,
+}
 
 impl ForgottenIds {
     /// Records that an id was dropped.
-    pub(super) fn add(&mut self, id: RequestId, unix_ms: u64) {
+    pub(super) fn add(&mut self, id: RequestId, now: Now) {
         if let Some(created_ms) = id.unix_ms_of_node() {
-            self.of_nodes.raise(created_ms, unix_ms);
+            self.of_nodes.raise(created_ms, now);
         } else if let Some(created_ms) = id.unix_ms() {
-            self.of_clients.raise(created_ms, unix_ms);
+            self.of_clients.raise(created_ms, now);
         }
     }
 
@@ -86,9 +89,9 @@ impl ForgottenIds {
     }
 
     /// Whether an id is no newer than one that was dropped.
-    pub(crate) fn covers(&self, id: RequestId, unix_ms: u64) -> bool {
+    pub(crate) fn covers(&self, id: RequestId, now: Now) -> bool {
         let newest = if id.is_given() { self.of_clients } else { self.of_nodes };
-        id.created_ms().is_some_and(|created_ms| Some(created_ms) <= newest.get(unix_ms))
+        id.created_ms().is_some_and(|created_ms| Some(created_ms) <= newest.get(now))
     }
 
     /// Whether an id is older than this replica's copy of a partition.
@@ -106,16 +109,21 @@ impl CopyDate {
 }
 
 impl NewestDate {
-    pub(super) fn raise(&mut self, date_ms: u64, unix_ms: u64) {
-        if !is_ahead(date_ms, unix_ms) {
-            self.0 = self.get(unix_ms).max(Some(date_ms));
+    pub(super) fn raise(&mut self, date_ms: u64, now: Now) {
+        if !is_ahead(date_ms, now.unix_ms) {
+            *self = Self { date_ms: self.get(now).max(Some(date_ms)), raised: now.mono };
         }
     }
 
-    /// After the clock was set back, the date covers all ids but the current ones.
-    fn get(self, unix_ms: u64) -> Option<u64> {
-        let date_ms = self.0?;
-        Some(if is_ahead(date_ms, unix_ms) { unix_ms.saturating_sub(LEAD_MS_MAX) } else { date_ms })
+    /// After the clock was set back, the date covers the ids that existed when the last one was
+    /// dropped, but never the current ones.
+    fn get(self, now: Now) -> Option<u64> {
+        let date_ms = self.date_ms?;
+        if !is_ahead(date_ms, now.unix_ms) {
+            return Some(date_ms);
+        }
+        let age_ms = now.mono.ms_since(self.raised).saturating_sub(LEAD_MS_MAX);
+        Some(now.unix_ms.saturating_sub(age_ms.max(LEAD_MS_MAX)))
     }
 }
 
@@ -127,13 +135,26 @@ fn is_ahead(date_ms: u64, unix_ms: u64) -> bool {
 mod tests {
     use super::*;
 
+    fn at(unix_ms: u64) -> Now {
+        Now { unix_ms, ..Now::default() }
+    }
+
+    #[test]
+    fn a_corrected_clock_covers_no_id_that_was_made_after_the_last_drop() {
+        let mut forgotten = ForgottenIds::default();
+        forgotten.add(RequestId::of_time(800_000, 1), at(900_000));
+        let now = Now { mono: Mono(0).plus_ms(6_000), unix_ms: 16_000 };
+        let is_covered = |created_ms| forgotten.covers(RequestId::of_time(created_ms, 1), now);
+        assert_eq!([10_000, 14_000].map(is_covered), [true, false]);
+    }
+
     #[test]
     fn only_the_ids_of_the_same_kind_and_no_later_date_are_covered() {
         let mut forgotten = ForgottenIds::default();
-        forgotten.add(RequestId::of_time(5_000, 1), 9_000);
-        assert!(forgotten.covers(RequestId::of_time(5_000, 2), 9_000));
+        forgotten.add(RequestId::of_time(5_000, 1), at(9_000));
+        assert!(forgotten.covers(RequestId::of_time(5_000, 2), at(9_000)));
         for id in [RequestId::of_time(5_001, 1), RequestId::of_node(5_000, 1), RequestId(7)] {
-            assert!(!forgotten.covers(id, 9_000), "{id}");
+            assert!(!forgotten.covers(id, at(9_000)), "{id}");
         }
     }
 
@@ -141,10 +162,10 @@ mod tests {
     fn a_wrong_clock_does_not_make_current_ids_look_forgotten() {
         for own_clock_ms in [9_000, 900_000] {
             let mut forgotten = ForgottenIds::default();
-            forgotten.add(RequestId::of_time(5_000, 1), 9_000);
-            forgotten.add(RequestId::of_time(800_000, 1), own_clock_ms);
-            assert!(forgotten.covers(RequestId::of_time(5_000, 1), 9_000));
-            assert!(!forgotten.covers(RequestId::of_time(9_000, 1), 9_000));
+            forgotten.add(RequestId::of_time(5_000, 1), at(9_000));
+            forgotten.add(RequestId::of_time(800_000, 1), at(own_clock_ms));
+            assert!(forgotten.covers(RequestId::of_time(5_000, 1), at(9_000)));
+            assert!(!forgotten.covers(RequestId::of_time(9_000, 1), at(9_000)));
         }
     }
 }

@@ -201,13 +201,13 @@ impl RequestTable {
         let Recovered { stamps, refused, is_complete, hlc, .. } = mem::take(&mut self.recovered);
         self.forgotten_ms = 0;
         // The ids of forwarded writes are not stored.
-        self.forgotten.of_nodes.raise(hlc.unix_ms().min(now.unix_ms), now.unix_ms);
+        self.forgotten.of_nodes.raise(hlc.unix_ms().min(now.unix_ms), now);
         if !is_complete {
             // The WAL drops the ids that have expired, and the oldest ones if it has too many.
             let oldest = stamps.first().filter(|_| stamps.len() >= self.given.max / 2);
             let expired_ms = now.unix_ms.saturating_sub(self.given.memory_ms);
             for date_ms in oldest.map(|(_, stamp)| stamp.at_ms).into_iter().chain([expired_ms]) {
-                self.forgotten.of_clients.raise(date_ms, now.unix_ms);
+                self.forgotten.of_clients.raise(date_ms, now);
             }
             let created = stamps.iter().filter_map(|(_, stamp)| stamp.id.unix_ms()).max();
             self.mark_gaps(now, hlc.max(Hlc::from_unix_ms(created.unwrap_or(0))));
@@ -316,7 +316,7 @@ impl RequestTable {
         while let Some((_, packed_id)) =
             self.refused_order.pop_front_if(|(until, _)| *until <= now.mono)
         {
-            self.forgotten.add(id_of(packed_id), now.unix_ms);
+            self.forgotten.add(id_of(packed_id), now);
             expired.extend(self.refused.remove(&packed_id));
         }
         if let Some(packed_id) = refusal.packed_id() {
@@ -349,7 +349,7 @@ impl RequestTable {
             sometimes!("a part of a logged batch was forgotten", stamp.in_logged_batch());
             self.known.remove(&known);
             let id = id_of(known.0);
-            self.forgotten.add(id, now.unix_ms);
+            self.forgotten.add(id, now);
             self.forgotten_ms = self.forgotten_ms.max(id.unix_ms().unwrap_or(0));
         }
         let known = (packed_id(stamp.id, token), stamp.fingerprint());
@@ -590,7 +590,7 @@ mod tests {
         let mut recent = RequestTable::new(10, 1, &mut Recovered::default());
         let now = at(Mono(0).plus_ms(REQUEST_MEMORY_MS + 5_000));
         recent.recover(now);
-        let is_forgotten = |ms| recent.forgotten.covers(RequestId::of_time(ms, 1), now.unix_ms);
+        let is_forgotten = |ms| recent.forgotten.covers(RequestId::of_time(ms, 1), now);
         assert_eq!([5_000, 5_001].map(is_forgotten), [true, false]);
     }
 

@@ -52,7 +52,7 @@ pub(crate) fn is_too_old(cx: &Context<'_>, partition: PartitionId, id: RequestId
     }
     let now = Now { unix_ms: cx.now.unix_ms.min(cx.clocks.median.unix_ms(cx.now)), ..cx.now };
     let forgotten = &cx.requests.forgotten;
-    forgotten.covers(id, now.unix_ms)
+    forgotten.covers(id, now)
         || forgotten.predates_copy(id, partition, now) && cx.clocks.lateness(now).is_late(id)
 }
 
