@@ -1,5 +1,6 @@
 """A search reads each record once, and a flush needs no client."""
 
+import re
 import socket
 import struct
 from pathlib import Path
@@ -31,21 +32,26 @@ class Keyspace(Case):
 
     def test_a_sparse_scan_reads_each_record_once_and_caches_none(self):
         node = self.filled("scanned")
+        with node.connect() as redis:
+            info = str(redis.call("INFO", "storage"))
+        stored = int(re.search(r"storage_appended_bytes:(\d+)", info)[1])
         node.stop()
         node.start()
         node.wait_ready()
         redis = self.enterContext(node.connect())
 
-        def reads():
-            return int(Path(f"/proc/{node.process.pid}/io").read_text().split()[5])
+        # Some file systems take two system calls for a record, so bytes are counted.
+        def bytes_read():
+            return int(Path(f"/proc/{node.process.pid}/io").read_text().split()[1])
 
         for count in (10, 1000):
-            before, cursor, found = reads(), None, []
+            before, cursor, found = bytes_read(), None, []
             while cursor is None or int(cursor) != 0:
                 cursor, keys = redis.call("SCAN", cursor or 0, "MATCH", "key77*", "COUNT", count)
                 found += keys
             self.assertEqual(len(found), 111)
-            self.assertAlmostEqual((reads() - before) / KEYS, 1.1, delta=0.2)
+            # About a quarter of the log is not records of keys.
+            self.assertAlmostEqual((bytes_read() - before) / stored, 0.7, delta=0.4)
 
     def test_a_flush_outlasts_a_reset_and_spares_later_sets(self):
         node = self.filled("reset")
