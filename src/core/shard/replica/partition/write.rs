@@ -146,8 +146,10 @@ impl Minted {
         } else if own.is_some_and(is_whole_write) {
             context.dots.push(self.dot);
         }
+        // A key that is full of markers does not show that this write was retried.
+        let may_have_copy = others.next().is_some() || !object.ctx.has_room_for_marker();
         if let Some(own) = own
-            && (object.ctx.marks(own) || others.next().is_some() && !own.is_part())
+            && (object.ctx.marks(own) || may_have_copy && !own.is_part())
             && let Some(name) = own.name()
         {
             context.vector.raise(name, object.ctx.get(name));

@@ -185,3 +185,18 @@ fn an_old_retry_is_acknowledged_unless_the_log_may_have_missed_it() {
         }
     }
 }
+
+#[test]
+fn the_context_of_a_retry_covers_every_attempt_although_its_key_is_full_of_markers() {
+    bounds::with(&[(Bound::RetryMarkers, 0)], || {
+        let mut world = three_nodes();
+        let first = dated(&world, 1, Request { level: Consistency::One, ..set("old") });
+        world.cut.extend([(0, 1), (0, 2)]);
+        written(world.call(0, first.clone()));
+        let retry = written(world.call(1, Request { context: true, ..again(&first) }));
+        world.heal();
+        written(world.call(0, put(&key(), "new", WriteContext::Token(retry.context))));
+        let held = world.table(0, &key()).holds(&key());
+        assert_eq!(held.entries.len(), 1, "{held:?}");
+    });
+}
