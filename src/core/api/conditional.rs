@@ -309,6 +309,7 @@ impl Command {
     }
 
     /// Every key that it reads or writes.
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         let keys = if let Self::GetMany { keys }
         | Self::DeleteMany { keys }

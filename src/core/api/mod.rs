@@ -376,6 +376,7 @@ pub struct Conflicts {
 
 impl Op {
     /// The key of a single-key operation.
+    #[inline]
     pub fn key(&self) -> Option<&Key> {
         match self {
             Self::Get { key }

@@ -109,6 +109,7 @@ impl Env<'_, '_> {
     }
 
     /// Whether every dot of the log up to this one is applied here.
+    #[inline]
     pub(super) fn has_applied(&self, upto: Dot) -> bool {
         self.owned().clock().base_of(upto.actor) >= upto.seq
     }

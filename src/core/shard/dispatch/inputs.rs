@@ -429,6 +429,9 @@ impl Features {
     /// Reruns a token's waiting inputs in order, until one blocks it again.
     fn rerun_parked(&mut self, cx: &mut Context<'_>, token: Token, queue: Queue) {
         let mut inputs = cx.queues.of(queue).take(token);
+        if inputs.is_empty() {
+            return;
+        }
         // Run merges first, so that a leader learns if another replica has since applied its write.
         inputs.make_contiguous().order_by_key(|(.., waiting)| !waiting.is_merge());
         while let Some((_, deadline, waiting)) = inputs.pop_front() {

@@ -73,6 +73,7 @@ impl WriteClock {
     }
 
     /// Follows the wall clocks. Call it at every step.
+    #[inline]
     pub(crate) fn advance(&mut self, now: Now) {
         let own_us = origin_us(now.unix_ms.saturating_mul(1_000), now.mono);
         if self.origin_us.is_none_or(|origin_us| !is_plausible(origin_us - decay_us(now), now)) {

@@ -126,6 +126,7 @@ impl Tail {
     }
 
     /// The buffer and offset of the record at `place`, if it is cached.
+    #[inline]
     pub(in crate::store) fn find(&self, place: Location) -> Option<(&Bytes, usize)> {
         let (pieces, first) = self.first_near(place)?;
         let mut near = (first..).map_while(|index| pieces.get(index));

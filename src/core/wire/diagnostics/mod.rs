@@ -115,6 +115,7 @@ impl Connection {
 }
 
 /// Visits the keys that a new call names, each with its operation.
+#[inline]
 fn for_each_key(call: &Call, mut visit: impl FnMut(&Key, &Op)) {
     for op in call.requests().iter().map(|request| &request.op) {
         if let Op::Conditional(command) = op {

@@ -274,6 +274,7 @@ pub(super) struct OpenKeys {
 
 impl OpenKeys {
     /// Adds the keys of a call, and returns whether it surely shares none with an earlier one.
+    #[inline]
     pub(super) fn add(&mut self, footprint: &Footprint) -> bool {
         let tokens = &mut self.tokens;
         self.is_complete = self.is_complete
@@ -315,6 +316,7 @@ pub(super) struct Chain {
 
 impl Chain {
     /// Adds a call, unless it waits for one outside the chain.
+    #[inline]
     pub(super) fn add(&mut self, table: &LockTable, number: u64, footprint: &Footprint) -> bool {
         let locks = || {
             footprint.locks().filter_map(|(resource, _)| {

@@ -505,6 +505,7 @@ fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
 /// A vector covers every earlier event of its actors. That is right for a reader that saw all
 /// siblings, but wrong for one that saw only the winner: an earlier loser from the same actor would
 /// be removed without anyone having seen it.
+#[inline]
 fn take_seen(mut held: Object, seen: &Seen) -> (Object, VersionVector, Dots) {
     match seen {
         Seen::Upto(known) => (held, known.clone(), Dots::new()),
