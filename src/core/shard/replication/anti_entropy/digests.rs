@@ -57,6 +57,8 @@ impl AntiEntropy {
     }
 
     /// Records the digests that another node gossiped.
+    // `benches/counts.py` finds periodic work by its name.
+    #[inline(never)]
     pub(crate) fn on_digests(
         &mut self,
         cx: &mut Context<'_>,
