@@ -28,7 +28,6 @@ Examples:
   peerage backup verify monday.backup
   peerage backup restore monday.backup --yes
   peerage backup restore backups --at 14:05 --bucket db1 --delete-extra
-  peerage backup create - | gzip > monday.backup.gz
 
 Exit codes: 1 the backup is damaged, or the command did not finish and can be repeated.")]
 pub(crate) struct BackupCommand {
