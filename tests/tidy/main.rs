@@ -1,7 +1,7 @@
 //! Checks the machine-checkable rules of CONTRIBUTING.md against the text of the source tree.
 //!
 //! Each entry of [`RULES`] has a name, a check, and an example that must fail the check, so a rule
-//! that cannot fail is itself a test failure. Source: ours; the idea of a tidy test comes from the
+//! that cannot fail is itself a test failure. The idea of a tidy test comes from the
 //! Rust compiler's repository.
 
 mod capabilities;
@@ -301,7 +301,7 @@ fn every_planted_bug_is_in_the_core_and_none_in_the_default_build() {
 
 #[test]
 fn the_manual_is_short() {
-    const WORDS_MAX: usize = 36_000;
+    const WORDS_MAX: usize = 34_000;
     let mut pages = tree();
     pages.retain(|it| it.is_document() && (it.path.starts_with("docs/") || !it.path.contains('/')));
     pages.retain(|page| !page.text.starts_with("Generated from the code"));

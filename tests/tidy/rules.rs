@@ -1,6 +1,6 @@
 //! The per-file rules and their tables.
 //!
-//! Each rule returns its violations, worded to follow the file's path. Source: ours.
+//! Each rule returns its violations, worded to follow the file's path.
 
 use crate::scan::{has_word, paths_after};
 use crate::source::File;

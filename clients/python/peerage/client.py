@@ -54,7 +54,7 @@ from .wire import (
 HOST = "127.0.0.1"
 PORT = 6379
 
-#: Keys of one MGET or one page; docs/operations.md, `PAGE_KEYS_MAX`.
+#: Keys of one MGET or one page; docs/limits.md, `PAGE_KEYS_MAX`.
 PAGE_KEYS_MAX = 1_000
 
 #: One item of a batch: (key, value), (key, value, ttl), or a dict with "key", "value" and "ttl".

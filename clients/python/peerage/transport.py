@@ -39,7 +39,7 @@ PAUSE_MAX = 1.0
 #: Part of a try that is left for the way there and back, in seconds, and as a share of it.
 TRAVEL_MAX = 0.25
 TRAVEL_SHARE = 0.25
-#: Longest time that a node takes for a request, in ms; docs/operations.md, `TIMEOUT_MS_MAX`.
+#: Longest time that a node takes for a request, in ms; docs/limits.md, `TIMEOUT_MS_MAX`.
 TIMEOUT_MS_MAX = 60_000
 #: Redirects that one attempt follows; more would mean that an election is in progress.
 REDIRECTS_MAX = 3
