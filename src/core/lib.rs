@@ -9,6 +9,10 @@
 //!
 //! Without the feature `node` it has only the value types, which is all that the client needs.
 
+#![allow(
+    clippy::inline_always,
+    reason = "LLVM ignores the plain hint behind a few branches; benches/counts.py shows where"
+)]
 #![allow(missing_docs, reason = "most items are public only for the other crates of Peerage")]
 #![allow(rustdoc::private_intra_doc_links, reason = "it is documented with its private items")]
 #![cfg_attr(not(feature = "node"), allow(unused, reason = "only a node uses these items"))]

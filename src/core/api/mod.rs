@@ -397,6 +397,7 @@ impl Op {
     }
 
     /// The bucket whose keys the operation accesses, if any.
+    #[inline]
     pub fn bucket(&self) -> Option<BucketId> {
         match self {
             Self::Get { key }
@@ -415,6 +416,7 @@ impl Op {
     }
 
     /// Total size of the keys and values, in bytes.
+    #[inline]
     pub fn bytes(&self) -> usize {
         if let Self::Batch { items, .. } = self {
             return items.iter().map(Item::bytes).sum();
@@ -427,6 +429,7 @@ impl Op {
     }
 
     /// Whether the operation may modify data.
+    #[inline]
     pub fn is_write(&self) -> bool {
         match self {
             Self::Put { .. }

@@ -22,7 +22,7 @@ pub(crate) struct Size {
 }
 
 impl Size {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(op: &Op) -> Self {
         if let Op::Conditional(command) = op {
             Self::of_command(command)

@@ -103,17 +103,20 @@ impl VersionVector {
     }
 
     /// Raises the number of `actor` to at least `seq`.
+    #[inline]
     pub fn raise(&mut self, actor: Actor, seq: u64) {
-        if seq == 0 {
-            return;
-        }
         let new = Dot { actor, seq };
+        if seq > 0 && !new.is_retirement() && self.0.last().is_none_or(|last| last.0 < actor) {
+            self.0.push((actor, seq));
+        } else if seq > 0 {
+            self.insert(new);
+        }
+    }
+
+    #[inline(never)]
+    fn insert(&mut self, new @ Dot { actor, seq }: Dot) {
         if new.is_retirement() {
             self.retain(|old, known| !new.retires(old) || known > seq);
-        }
-        if self.0.last().is_none_or(|last| last.0 < actor) {
-            self.0.push((actor, seq));
-            return;
         }
         match self.0.binary_search_by_key(&actor, |entry| entry.0) {
             Ok(index) => {

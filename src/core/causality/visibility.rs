@@ -60,6 +60,11 @@ impl Object {
 
     /// The sibling that plain reads show at `unix_ms`: the winner among those not yet expired.
     pub(crate) fn live_winner(&self, unix_ms: u64) -> Option<&Entry> {
+        if let [only] = &self.entries[..]
+            && !only.is_part()
+        {
+            return (!only.is_expired(unix_ms)).then_some(only);
+        }
         let winner = self.live(unix_ms).max_by_key(|entry| entry.rank())?;
         Some(if self.entries.len() > 1 { self.longest_copy(winner) } else { winner })
     }

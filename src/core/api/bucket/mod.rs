@@ -249,6 +249,9 @@ impl Buckets {
             return Ok(());
         };
         let entry = self.policy(bucket);
+        if entry.is_none() && bucket == BucketId::default() {
+            return Ok(());
+        }
         if entry.is_none() && !self.exists(bucket) {
             return Err(Fault::NoBucket);
         }

@@ -39,6 +39,7 @@ impl PlacedBucket {
     }
 
     /// The slot of all its keys, if it is a single-partition bucket. Stored tokens depend on it.
+    #[inline]
     pub(crate) fn slot(self) -> Option<u16> {
         self.is_single_partition().then(|| {
             let database = databases().iter().position(|&it| it == self.id());

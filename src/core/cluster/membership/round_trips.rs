@@ -56,7 +56,11 @@ impl RoundTrips {
     }
 
     /// The allowance of the farthest member.
+    #[inline(always)]
     pub(crate) fn longest_ms(&self) -> u64 {
+        if self.0.is_empty() {
+            return 0;
+        }
         self.0.values().max().map_or(0, |&ms| with_jitter(ms))
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct Rule {
 }
 
 impl Duty {
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn rule(self) -> Rule {
         let (forbidden_by, avoided_when): (&[Condition], &[Condition]) = match self {
             Self::ServeReads | Self::BeSource | Self::Purge | Self::Vote => {

@@ -5,7 +5,7 @@ use crate::api::{Attempt, Command, Fault, Op, Request, Subcode};
 use crate::cluster::Layout;
 
 /// Refuses the request of a client during a conversion, and a retry across one.
-#[inline]
+#[inline(always)]
 pub(crate) fn check_request(layout: &Layout, request: &Request) -> Result<(), Fault> {
     let all = &layout.extension.conversions;
     if all.is_empty() {

@@ -29,6 +29,7 @@ impl Demand {
         Self { level, ..Self::ONE }
     }
 
+    #[inline(always)]
     pub(crate) fn of_read(request: &Request) -> Self {
         let (level, number) = (request.level.with_number(request.r), request.r);
         let demand = Self { number, ..Self::at(level) };
@@ -37,6 +38,7 @@ impl Demand {
         Self { is_strict: level == Consistency::Strict || is_replay(), ..demand }
     }
 
+    #[inline(always)]
     pub(crate) fn of_write(request: &Request) -> Self {
         let (level, number) = (request.level.with_number(request.w), request.w);
         Self { number, is_write: true, ..Self::at(level) }
@@ -89,7 +91,7 @@ impl Demand {
         request
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn size(self, replicas: usize) -> usize {
         let by_level = self.level.level().required(replicas);
         self.number.map_or(by_level, |number| usize::from(number).min(replicas))
@@ -112,6 +114,7 @@ pub(crate) fn resolve_level(layout: &Layout, request: &mut Request) {
 
 impl ShardView {
     /// Applies [`resolve_level`]. Also, a site that is being removed writes at `each`.
+    #[inline(always)]
     pub(crate) fn resolve_level(&self, request: &mut Request) {
         if let Some(layout) = self.layout() {
             resolve_level(layout, request);

@@ -10,9 +10,13 @@ use crate::cluster::Layout;
 use crate::hash::{BucketId, Key};
 
 impl ShardView {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn check_placement(&self, op: &Op) -> Result<(), Fault> {
         let Some(layout) = self.layout_with_changes() else { return Ok(()) };
+        self.check_changed_placement(layout, op)
+    }
+
+    fn check_changed_placement(&self, layout: &Layout, op: &Op) -> Result<(), Fault> {
         if let Op::Conditional(command) = op {
             // Each write of such a MULTI is checked by its leader. Reading members needs no log.
             let is_exempt = is_block(op) || reads_members(command);

@@ -39,11 +39,17 @@ enum Scope<'a> {
 
 impl<'a> Quorum<'a> {
     /// The quorum of a request that was admitted. The replica set may have shrunk since.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(view: &'a ShardView, demand: Demand, replicas: &'a [NodeId]) -> Self {
-        let scope = if !demand.is_by_site() || !view.has_sites() {
-            Scope::All
-        } else if demand.is_local() {
+        if demand.is_by_site() && view.has_sites() {
+            return Self::by_site(view, demand, replicas);
+        }
+        Self { demand, scope: Scope::All, replicas, size: demand.size(replicas.len()), joint: None }
+    }
+
+    #[inline(never)]
+    fn by_site(view: &'a ShardView, demand: Demand, replicas: &'a [NodeId]) -> Self {
+        let scope = if demand.is_local() {
             Scope::Site(view, view.own_site())
         } else {
             Scope::EachSite(view)
@@ -52,18 +58,25 @@ impl<'a> Quorum<'a> {
     }
 
     /// The quorum of a new request. Fails if its level, `r` or `w` does not fit the replica set.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn checked(
         view: &'a ShardView,
         demand: Demand,
         replicas: &'a [NodeId],
     ) -> Result<Self, Fault> {
-        let quorum = Self::new(view, demand, replicas);
-        if demand.is_local() && !quorum.has_members() {
+        if demand.is_local() || demand.number.is_some() {
+            Self::check(view, demand, replicas)?;
+        }
+        Ok(Self::new(view, demand, replicas))
+    }
+
+    #[inline(never)]
+    fn check(view: &'a ShardView, demand: Demand, replicas: &'a [NodeId]) -> Result<(), Fault> {
+        if demand.is_local() && !Self::new(view, demand, replicas).has_members() {
             return Err(view.no_local_replicas());
         }
         let fits = |number: &u8| (1..=replicas.len()).contains(&usize::from(*number));
-        let Some(number) = demand.number.filter(|number| !fits(number)) else { return Ok(quorum) };
+        let Some(number) = demand.number.filter(|number| !fits(number)) else { return Ok(()) };
         let which = String::from(if demand.is_write { "w" } else { "r" });
         Err(Fault::BadLevel { which, number, row: byte(replicas.len()) })
     }

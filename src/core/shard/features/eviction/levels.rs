@@ -11,7 +11,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::view::{Quorum, ShardView};
 
 /// Raises a write of an evicting bucket to `quorum`.
-#[inline]
+#[inline(always)]
 pub(crate) fn raise_write(view: &ShardView, request: &mut Request) {
     if planted(ExtraBug::EvictingWriteNotRaised) {
         return;

@@ -118,6 +118,7 @@ impl Evictor {
     }
 
     /// Notes the keys that a request uses. Returns the request unless it must wait for evictions.
+    #[inline(always)]
     pub(crate) fn admit(
         &mut self,
         cx: &mut Context<'_>,

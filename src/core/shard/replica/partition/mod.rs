@@ -151,25 +151,33 @@ impl Partition {
     }
 
     /// Whether the replica's status allows a duty that depends on its data.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn may(&self, duty: Duty) -> bool {
         self.obstacle(duty).is_none()
     }
 
     /// The condition of the replica's data that forbids `duty`, if any.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn obstacle(&self, duty: Duty) -> Option<Condition> {
-        duty.rule().forbidden_by.iter().copied().find(|condition| match condition {
-            Condition::Starting => self.is_checking_rollback,
-            Condition::NoActor => self.actor.is_none(),
-            Condition::Rebuilding => self.is_rebuilding(),
-            Condition::Outdated => self.actor.is_some_and(|actor| self.clock.is_retired(actor)),
-            Condition::DiskFull
-            | Condition::MemoryFull
-            | Condition::Stalled
-            | Condition::SuspectClock
-            | Condition::Stopping => unreachable!("the context knows the conditions of the node"),
-        })
+        for &condition in duty.rule().forbidden_by {
+            let holds = match condition {
+                Condition::Starting => self.is_checking_rollback,
+                Condition::NoActor => self.actor.is_none(),
+                Condition::Rebuilding => self.is_rebuilding(),
+                Condition::Outdated => self.actor.is_some_and(|actor| self.clock.is_retired(actor)),
+                Condition::DiskFull
+                | Condition::MemoryFull
+                | Condition::Stalled
+                | Condition::SuspectClock
+                | Condition::Stopping => {
+                    unreachable!("the context knows the conditions of the node")
+                }
+            };
+            if holds {
+                return Some(condition);
+            }
+        }
+        None
     }
 
     /// Whether the replica lost unknown data and has not recovered it yet.

@@ -95,9 +95,10 @@ impl Partitions {
     }
 
     /// A partition that is owned here, if its status allows a duty.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn able_to(&self, duty: Duty, id: PartitionId) -> Option<&Partition> {
-        self.owned(id).filter(|owned| owned.may(duty))
+        let owned = self.owned(id)?;
+        owned.may(duty).then_some(owned)
     }
 
     /// Prefetches a partition into the CPU cache.

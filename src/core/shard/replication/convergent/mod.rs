@@ -29,6 +29,7 @@ use crate::shard::view::ShardView;
 use crate::shard::view::placement::{has_ttl, is_block, reads_members};
 
 /// Translates a request if its bucket is convergent. Whatever would need the log is refused.
+#[inline(always)]
 pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), Refusal> {
     let Some(layout) = view.layout() else { return Ok(()) };
     let Some(bucket) = request.op.bucket().filter(|&bucket| layout.is_convergent(bucket)) else {
