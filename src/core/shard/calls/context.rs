@@ -24,7 +24,7 @@ use super::{Next, Operation, OperationId, Operations, parked};
 use crate::api::deadline::Deadline;
 use crate::api::{Fault, Reply, Request, RequestId};
 use crate::causality::NodeId;
-use crate::hash::{Key, Token};
+use crate::hash::{Key, PartitionId, Token};
 use crate::limits::{READ_TIMEOUT_MS, TURN_STEPS};
 use crate::marks::sometimes;
 use crate::shard::protocol::consensus::Envelope;
@@ -245,12 +245,22 @@ impl Context<'_> {
     /// key.
     #[inline]
     pub(crate) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
+        let partition = self.partition_for(origin, key)?;
+        Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(self.view.replicas(partition)) })
+    }
+
+    /// The same without a copy of the replica set.
+    #[inline(always)]
+    pub(crate) fn partition_for(
+        &mut self,
+        origin: Origin,
+        key: &Key,
+    ) -> Result<PartitionId, Fault> {
         let layout = self.view.require_layout()?;
         let partition = key.token.partition(layout.partitions);
-        let replicas = layout.replica_set(partition);
-        let is_held = self.view.me().is_some_and(|me| replicas.contains(&me));
+        let is_held = self.view.me().is_some_and(|me| layout.replica_set(partition).contains(&me));
         *self.non_replica_requests += u64::from(!is_held && matches!(origin, Origin::Client(_)));
-        Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) })
+        Ok(partition)
     }
 
     /// The path of a request. See [`Facts::is_alone_and_idle`].

@@ -104,9 +104,20 @@ pub(crate) fn for_search(
 }
 
 /// The nearest other replica whose circuit is closed.
+#[inline]
 pub(crate) fn responsive_peer(cx: &Context<'_>, quorum: Quorum<'_>) -> Option<NodeId> {
-    let mut peers = quorum.candidates(cx.view).filter(|&node| !cx.view.is_me(node));
-    peers.find(|&node| !cx.latency.is_unresponsive(node, cx.now.mono))
+    let (view, mut far) = (cx.view, None);
+    for node in quorum.members() {
+        if view.is_me(node) || !view.reaches(node) || cx.latency.is_unresponsive(node, cx.now.mono)
+        {
+            continue;
+        }
+        if view.is_near(node) {
+            return Some(node);
+        }
+        far = far.or(Some(node));
+    }
+    far
 }
 
 /// Whether a node is likely to answer so soon that an optional request is worth the wait.

@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use super::Completed;
 use crate::api::deadline::Deadline;
 use crate::api::{Capability, Fault, Request};
-use crate::causality::{NodeId, Object, PartitionClock};
+use crate::causality::{Dot, NodeId, NodeTag, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
 use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
 use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, ShardId, Ticket};
-use crate::shard::replica::{Duty, Keys};
+use crate::shard::replica::{Duty, Keys, Partition, Partitions};
 use crate::shard::replication::holds;
 use crate::shard::replication::serve::{self, Local};
-use crate::shard::view::{Demand, KeyPlacement, Quorum};
+use crate::shard::view::{Demand, KeyPlacement, Quorum, ReplicaSet};
 use crate::time::Mono;
 
 /// The shared reads of one shard.
@@ -29,14 +29,14 @@ pub(crate) struct SharedReads {
     queued: Vec<Read>,
     asked: BTreeMap<CallId, Batch>,
     /// The number of shards of the nodes that have answered.
-    shards: BTreeMap<NodeId, u16>,
+    shards: BTreeMap<NodeTag, u16>,
 }
 
 #[derive(Debug)]
 struct Read {
     ticket: Ticket,
     request: Box<Request>,
-    place: KeyPlacement,
+    partition: PartitionId,
     deadline: Deadline,
 }
 
@@ -67,37 +67,47 @@ impl SharedReads {
         request: Box<Request>,
     ) -> Result<(), Fault> {
         let origin = Origin::Client(ticket);
-        let place = cx.place_for(origin, super::key_of(&request))?;
-        if place.replica_set.len() == 1
+        let partition = cx.partition_for(origin, super::key_of(&request))?;
+        let replicas = cx.view.replicas(partition);
+        if replicas.len() == 1
             || request.context
             || request.session.is_some()
             || !cx.view.supports(Capability::SharedReads)
         {
+            let place = KeyPlacement { partition, replica_set: ReplicaSet::new(replicas) };
             return super::begin_at(cx, origin, &place, &request, None);
         }
         let deadline = Deadline::after(cx.now.mono, request.left_ms);
-        self.queued.push(Read { ticket, request, place, deadline });
+        self.queued.push(Read { ticket, request, partition, deadline });
         Ok(())
     }
 
     /// Makes the reads of this turn, and asks for their confirmation.
     pub(crate) fn work(&mut self, cx: &mut Context<'_>) {
-        let (mut batches, is_alone) = (BTreeMap::<_, Vec<_>>::new(), self.queued.len() == 1);
-        // Nearly all reads join the first batch, which would be costly to grow.
-        let mut room = self.queued.len();
+        if self.queued.len() < 2 {
+            return self.queued.pop().map_or((), |read| read.begin_alone(cx, None));
+        }
+        let (mut batches, count) = (BTreeMap::new(), self.queued.len());
         for read in self.queued.drain(..) {
-            match (!is_alone).then(|| read.here(cx)).flatten() {
-                Some((node, object, depends_on)) => {
-                    let shards = self.shards.get(&node).copied().unwrap_or(cx.partitions.shards());
-                    batches
-                        .entry((node, read.place.partition.0 % shards))
-                        .or_insert_with(|| Vec::with_capacity(std::mem::take(&mut room)))
-                        .push((read, object, depends_on));
+            let Some(node) = read.partner(cx) else {
+                read.begin_alone(cx, None);
+                continue;
+            };
+            let full_up_to = super::outline::wanted_bytes(cx.view, &read.request);
+            match serve::read_local(cx, read.partition, read.key(), full_up_to, false) {
+                Local::Answer(ReadAnswer::Object(object), depends_on) if !object.has_parts() => {
+                    let shards =
+                        self.shards.get(&node.tag()).copied().unwrap_or(cx.partitions.shards());
+                    let rank = batches.len() + 1;
+                    let (_, reads) = batches
+                        .entry((node.tag(), read.partition.0 % shards))
+                        .or_insert_with(|| (node, Vec::with_capacity(count / rank)));
+                    reads.push((read, object, depends_on));
                 }
-                None => read.begin_alone(cx, None),
+                Local::Answer(..) | Local::Blocked => read.begin_alone(cx, None),
             }
         }
-        for ((node, shard), reads) in batches {
+        for ((_, shard), (node, reads)) in batches {
             let versions = reads
                 .iter()
                 .map(|(read, object, _)| Versions(read.key().clone(), object.dots().collect()));
@@ -122,7 +132,7 @@ impl SharedReads {
             Body::Ask(_, keys) => return answer(cx, from, call, &keys),
             Body::Answer(agreed, shards) => (agreed, shards),
         };
-        self.shards.insert(from, shards.max(1));
+        self.shards.insert(from.tag(), shards.max(1));
         let Some(batch) = self.asked.remove(&call) else { return };
         cx.latency.record_read(from, batch.peer[0].sent, cx.now.mono);
         sometimes!("several reads were confirmed by one message", batch.reads.len() > 1);
@@ -134,9 +144,17 @@ impl SharedReads {
             }
             if is_confirmed {
                 let (origin, unsettled) = (Origin::Client(read.ticket), PartitionClock::new());
-                let (key, place, deadline) = (read.key(), &read.place, read.deadline);
-                Completed { origin, key, place, deadline, depends_on, context: false, unsettled }
-                    .show(cx, object, None);
+                let (key, partition, deadline) = (read.key(), read.partition, read.deadline);
+                Completed {
+                    origin,
+                    key,
+                    partition,
+                    deadline,
+                    depends_on,
+                    context: false,
+                    unsettled,
+                }
+                .reply(cx, object);
             } else {
                 read.begin_alone(cx, None);
             }
@@ -155,7 +173,7 @@ impl SharedReads {
             }
             if !batch.peer.has_candidates() {
                 // A slow replica is awaited only if the next one is slow too.
-                let replicas = Quorum::one(&batch.reads[0].0.place.replica_set);
+                let replicas = Quorum::one(view.replicas(batch.reads[0].0.partition));
                 let others = order::peers(view, replicas).into_iter();
                 batch.peer.add_candidates(others.filter(|&other| other != node));
             }
@@ -178,23 +196,18 @@ impl Read {
         super::key_of(&self.request)
     }
 
-    /// Reads the local replica, and picks another replica that makes a quorum with it. `None` if
-    /// the read cannot be shared.
-    fn here(&self, cx: &mut Context<'_>) -> Option<(NodeId, Object, Seq)> {
-        let (view, partition) = (cx.view, self.place.partition);
-        let quorum = Quorum::of_read(view, &self.request, view.replicas(partition)).ok()?;
-        let other = order::responsive_peer(cx, quorum)?;
+    /// Another replica that makes a quorum with this one. `None` if the read cannot be shared.
+    fn partner(&self, cx: &Context<'_>) -> Option<NodeId> {
+        let (view, demand) = (cx.view, Demand::of_read(&self.request));
         // Other replicas count the uses of a cached key by reading it.
-        let is_plain = !Demand::of_read(&self.request).is_strict && !view.has_evicting_buckets();
-        if !is_plain
-            || quorum.size() != 2
-            || !quorum.is_met(|node| node == other || view.is_me(node))
-        {
+        if demand.is_strict || view.has_evicting_buckets() {
             return None;
         }
-        let full_up_to = super::outline::wanted_bytes(view, &self.request);
-        let (object, depends_on) = read_settled(cx, partition, self.key(), full_up_to)?;
-        (!object.has_parts()).then_some((other, object, depends_on))
+        settled(cx.partitions, self.partition, self.key())?;
+        let quorum = Quorum::checked(view, demand, view.replicas(self.partition)).ok()?;
+        let other = order::responsive_peer(cx, quorum)?;
+        (quorum.size() == 2 && quorum.is_met(|node| node == other || view.is_me(node)))
+            .then_some(other)
     }
 
     /// Starts this read as an ordinary one. The replica that was `late` is asked last.
@@ -214,30 +227,41 @@ impl Read {
 fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &[Versions]) {
     let (partitions, mut newest) = (cx.view.layout().map_or(1, |layout| layout.partitions), Seq(0));
     let agrees = |Versions(key, dots): &Versions| {
-        read_settled(cx, key.token.partition(partitions), key, 0).is_some_and(
-            |(object, depends_on)| {
-                newest = newest.max(depends_on);
-                object.dots().eq(dots.iter().copied())
-            },
-        )
+        let found = compare(cx, key.token.partition(partitions), key, dots);
+        let (is_same, depends_on) = found.unwrap_or((false, Seq(0)));
+        newest = newest.max(depends_on);
+        is_same
     };
     let body = Body::Answer(keys.iter().map(agrees).collect(), cx.partitions.shards());
     cx.send(newest, from, Message::Confirm(Box::new(Confirmation { call, body })));
 }
 
-/// The versions of a key, if this replica can vouch for them at once.
-fn read_settled(
+/// Whether a key has exactly these versions here, and the put on which that depends.
+fn compare(
     cx: &mut Context<'_>,
     partition: PartitionId,
     key: &Key,
-    full_up_to: u32,
-) -> Option<(Object, Seq)> {
-    cx.partitions
-        .able_to(Duty::ServeReads, partition)
-        .filter(|owned| !owned.doubt.concerns(owned, Some(key.token)))
-        .filter(|owned| !holds::delays_read(owned, Keys::At(key.token)))?;
-    match serve::read_local(cx, partition, key, full_up_to, false) {
-        Local::Answer(ReadAnswer::Object(object), depends_on) => Some((object, depends_on)),
+    dots: &[Dot],
+) -> Option<(bool, Seq)> {
+    let owned = settled(cx.partitions, partition, key)?;
+    if !cx.queues.parked.blocks(key.token)
+        && let Some(dot) = cx.table.plain_event(key)
+    {
+        return Some((dots == [dot], owned.newest()));
+    }
+    match serve::read_local(cx, partition, key, 0, false) {
+        Local::Answer(ReadAnswer::Object(object), depends_on) => {
+            Some((object.dots().eq(dots.iter().copied()), depends_on))
+        }
         Local::Answer(..) | Local::Blocked => None,
     }
+}
+
+/// The replica of a key, if it can vouch for the key's versions at once.
+#[inline(always)]
+fn settled<'a>(partitions: &'a Partitions, id: PartitionId, key: &Key) -> Option<&'a Partition> {
+    partitions
+        .able_to(Duty::ServeReads, id)
+        .filter(|owned| !owned.doubt.concerns(owned, Some(key.token)))
+        .filter(|owned| !holds::delays_read(owned, Keys::At(key.token)))
 }

@@ -32,7 +32,7 @@ use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{Fault, Read, Reply, Request};
 use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::collector::CallState::Answered;
@@ -94,7 +94,7 @@ pub(crate) struct ReadOp {
 struct Completed<'k> {
     origin: Origin,
     key: &'k Key,
-    place: &'k KeyPlacement,
+    partition: PartitionId,
     deadline: Deadline,
     depends_on: Seq,
     /// Whether the client wants the context token.
@@ -176,9 +176,10 @@ fn begin_avoiding(
         if knows_all {
             let depends_on = depends_on.max(clocks_at);
             let unsettled = witness.map(|witness| witness.unsettled).unwrap_or_default();
+            let partition = place.partition;
             let completed =
-                Completed { origin, key, place, deadline, depends_on, context, unsettled };
-            completed.show(cx, object, pending_write);
+                Completed { origin, key, partition, deadline, depends_on, context, unsettled };
+            completed.show(cx, place, object, pending_write);
             return Ok(());
         }
     }
@@ -581,8 +582,10 @@ impl ReadOp {
     fn show(self, cx: &mut Context<'_>, object: Object) -> Next<Self> {
         let Self { origin, ref key, ref place, depends_on, context, unsettled, .. } = self;
         let deadline = self.replicas.deadline();
-        let completed = Completed { origin, key, place, deadline, depends_on, context, unsettled };
-        completed.show(cx, object, self.pending_write);
+        let partition = place.partition;
+        let completed =
+            Completed { origin, key, partition, deadline, depends_on, context, unsettled };
+        completed.show(cx, place, object, self.pending_write);
         None
     }
 
@@ -609,16 +612,25 @@ impl ReadOp {
 }
 
 impl Completed<'_> {
-    fn show(self, cx: &mut Context<'_>, object: Object, pending_write: Option<PendingWrite>) {
-        let Self { origin, key, place, deadline, depends_on, context, unsettled } = self;
-        if let Some(pending_write) = pending_write {
-            return pending_write.on_found(cx, Routing { origin, place: *place }, deadline, object);
-        }
+    fn show(
+        self,
+        cx: &mut Context<'_>,
+        place: &KeyPlacement,
+        object: Object,
+        pending_write: Option<PendingWrite>,
+    ) {
+        let Some(write) = pending_write else { return self.reply(cx, object) };
+        write.on_found(cx, Routing { origin: self.origin, place: *place }, self.deadline, object);
+    }
+
+    #[inline(always)]
+    fn reply(self, cx: &mut Context<'_>, object: Object) {
+        let Self { origin, key, partition, deadline, depends_on, context, unsettled } = self;
         let merge = if object.entries.len() > 1 { cx.view.merge_rule(key) } else { None };
         // A reader that sees a merged value needs the context, so that its write replaces all
         // siblings.
         let (context, vector_clock) = if context || merge.is_some() {
-            (encode_context(place.partition, &object.cover()).into(), object.vector_clock())
+            (encode_context(partition, &object.cover()).into(), object.vector_clock())
         } else {
             (Bytes::new(), VersionVector::new())
         };
