@@ -183,6 +183,8 @@ pub enum Capability {
 
     /// A bucket may have the consistency level `available`.
     AvailableBuckets,
+    /// The versions of shared reads travel in fields of fixed width.
+    PackedVersions,
     /// A leader returns the commands that a script has called, for `MONITOR`.
     ScriptTraces,
     /// An intent holds the results of transactions that share its commit.
@@ -297,6 +299,7 @@ impl Capability {
             | Self::ClaimedEvents
             | Self::PortAdvertisements => 5,
             Self::AvailableBuckets
+            | Self::PackedVersions
             | Self::LaggingReplicas
             | Self::AbridgedListings
             | Self::ScriptTraces

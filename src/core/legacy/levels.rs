@@ -5,8 +5,8 @@
 
 use serde::Serialize;
 
-use super::Message;
-use crate::api::{Command, Op};
+use super::{Message, RingMessage};
+use crate::api::{Capability, Command, Op};
 use crate::shard::{Body, Task};
 
 /// The variants of an enum at each released feature level, from 1 on. Frozen.
@@ -23,7 +23,9 @@ const EDITS: Variants = [0, 0, 5, 10, 10];
 /// The lowest feature level that has this kind of message, and the kind of request in it.
 pub fn level_of_message(message: &Message) -> u32 {
     let message = message.unfenced().1;
-    if let Message::Ring(message) = message {
+    if matches!(message, Message::Ring(RingMessage::Confirm(it)) if it.is_packed()) {
+        Capability::PackedVersions.level()
+    } else if let Message::Ring(message) = message {
         level_of_variant(message, RING_MESSAGES)
     } else if let Message::Consensus(envelope) = message {
         level_of_body(&envelope.body)

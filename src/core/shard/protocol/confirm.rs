@@ -1,11 +1,15 @@
 //! The message that confirms the reads of one turn (`replication/read/confirm.rs`).
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::ShardId;
 use super::message::{CallId, Route};
-use crate::causality::Dots;
-use crate::hash::{HashedKey, Key};
+use crate::causality::{Actor, Dot, Dots, Object};
+use crate::hash::{BucketId, HashedKey, Key, Token};
+
+/// The room for a typical key with one version, in bytes.
+const PACKED_BYTES_LIKELY: usize = 80;
 
 /// A request to confirm versions, or its response. Sent from feature level 4 on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,16 +24,90 @@ pub(crate) enum Body {
     Ask(ShardId, Vec<Versions>),
     /// Whether the replica has the same versions of each key, and how many shards its node has.
     Answer(Vec<bool>, u16),
+    /// Replaces `Ask` from feature level 6 on.
+    AskPacked(ShardId, PackedVersions),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Versions(#[serde(with = "HashedKey")] pub(crate) Key, pub(crate) Dots);
 
+/// A list of [`Versions`]. Most of its numbers are hashes, which are long and slow as varints.
+///
+/// Each key has its token (8 bytes), fingerprint (8), bucket (4), length (4), number of dots (4)
+/// and name, and then the actor (8) and counter (8) of each dot. Numbers are little-endian.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PackedVersions(Bytes);
+
 impl Confirmation {
+    pub(crate) fn is_packed(&self) -> bool {
+        matches!(self.body, Body::AskPacked(..))
+    }
+
     pub(crate) fn route(&self) -> Route {
         match self.body {
-            Body::Ask(shard, _) => Route::of_request_to(shard),
+            Body::Ask(shard, _) | Body::AskPacked(shard, _) => Route::of_request_to(shard),
             Body::Answer(..) => Route::Shard(self.call.shard()),
+        }
+    }
+}
+
+impl PackedVersions {
+    pub(crate) fn of<'a>(keys: impl ExactSizeIterator<Item = (&'a Key, &'a Object)>) -> Self {
+        let count = |count: usize| u32::try_from(count).expect("a record is below 2 GiB");
+        let mut out = Vec::with_capacity(keys.len() * PACKED_BYTES_LIKELY);
+        for (key, object) in keys {
+            let counts = [key.bucket.0, count(key.bytes.len()), count(object.entries.len())];
+            out.extend_from_slice([key.token.0, key.mark].map(u64::to_le_bytes).as_flattened());
+            out.extend_from_slice(counts.map(u32::to_le_bytes).as_flattened());
+            out.extend_from_slice(&key.bytes);
+            for Dot { actor, seq } in object.dots() {
+                out.extend_from_slice([actor.0, seq].map(u64::to_le_bytes).as_flattened());
+            }
+        }
+        Self(out.into())
+    }
+
+    /// Ends before a key that is cut short, which then stays unconfirmed.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Versions> {
+        let mut rest = &self.0[..];
+        std::iter::from_fn(move || {
+            let rest = &mut rest;
+            let [token, mark] = [take(rest)?, take(rest)?].map(u64::from_le_bytes);
+            let [bucket, length, count] =
+                [take(rest)?, take(rest)?, take(rest)?].map(u32::from_le_bytes);
+            let name = rest.split_off(..usize::try_from(length).ok()?)?;
+            let mut dots = Dots::new();
+            for _ in 0..count {
+                let [actor, seq] = [take(rest)?, take(rest)?].map(u64::from_le_bytes);
+                dots.push(Dot { actor: Actor(actor), seq });
+            }
+            let bytes = self.0.slice_ref(name);
+            Some(Versions(Key { token: Token(token), bucket: BucketId(bucket), bytes, mark }, dots))
+        })
+    }
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packed_versions_that_are_cut_short_yield_only_whole_keys() {
+        let version = |seq| Object::of_event(Dot { actor: Actor(u64::MAX - seq), seq }).entries;
+        let keys = [("", 1), ("absent", 0), ("siblings", 3)].map(|(name, count)| {
+            let entries = (1..=count).flat_map(version).collect();
+            (Key::new(BucketId(7), name.into()), Object { entries, ..Object::default() })
+        });
+        let packed = PackedVersions::of(keys.iter().map(|(key, object)| (key, object)));
+        let expected = keys.map(|(key, object)| Versions(key, object.dots().collect()));
+        assert_eq!(packed.iter().collect::<Vec<_>>(), expected);
+        for length in 0..packed.0.len() {
+            let found: Vec<_> = PackedVersions(packed.0.slice(..length)).iter().collect();
+            assert!(expected[..2].starts_with(&found), "{length} bytes");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
-use crate::shard::protocol::confirm::{Body, Confirmation, Versions};
+use crate::shard::protocol::confirm::{Body, Confirmation, PackedVersions, Versions};
 use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, ShardId, Ticket};
 use crate::shard::replica::{Duty, Keys, Partition, Partitions};
 use crate::shard::replication::holds;
@@ -108,10 +108,15 @@ impl SharedReads {
             }
         }
         for ((_, shard), (node, reads)) in batches {
-            let versions = reads
-                .iter()
-                .map(|(read, object, _)| Versions(read.key().clone(), object.dots().collect()));
-            let (id, body) = (cx.operations.open(), Body::Ask(ShardId(shard), versions.collect()));
+            let keys = reads.iter().map(|(read, object, _)| (read.key(), object));
+            let body = if cx.view.supports(Capability::PackedVersions) {
+                Body::AskPacked(ShardId(shard), PackedVersions::of(keys))
+            } else {
+                let versions =
+                    keys.map(|(key, object)| Versions(key.clone(), object.dots().collect()));
+                Body::Ask(ShardId(shard), versions.collect())
+            };
+            let id = cx.operations.open();
             let call = cx.operations.call(id, 0);
             cx.send(Seq(0), node, Message::Confirm(Box::new(Confirmation { call, body })));
             cx.latency.earn_hedge();
@@ -129,7 +134,8 @@ impl SharedReads {
         Confirmation { call, body }: Confirmation,
     ) {
         let (agreed, shards) = match body {
-            Body::Ask(_, keys) => return answer(cx, from, call, &keys),
+            Body::Ask(_, keys) => return answer(cx, from, call, keys.into_iter()),
+            Body::AskPacked(_, keys) => return answer(cx, from, call, keys.iter()),
             Body::Answer(agreed, shards) => (agreed, shards),
         };
         self.shards.insert(from.tag(), shards.max(1));
@@ -224,15 +230,15 @@ impl Read {
     }
 }
 
-fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: &[Versions]) {
+fn answer(cx: &mut Context<'_>, from: NodeId, call: CallId, keys: impl Iterator<Item = Versions>) {
     let (partitions, mut newest) = (cx.view.layout().map_or(1, |layout| layout.partitions), Seq(0));
-    let agrees = |Versions(key, dots): &Versions| {
-        let found = compare(cx, key.token.partition(partitions), key, dots);
+    let agrees = |Versions(key, dots)| {
+        let found = compare(cx, key.token.partition(partitions), &key, &dots);
         let (is_same, depends_on) = found.unwrap_or((false, Seq(0)));
         newest = newest.max(depends_on);
         is_same
     };
-    let body = Body::Answer(keys.iter().map(agrees).collect(), cx.partitions.shards());
+    let body = Body::Answer(keys.map(agrees).collect(), cx.partitions.shards());
     cx.send(newest, from, Message::Confirm(Box::new(Confirmation { call, body })));
 }
 
