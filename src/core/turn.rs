@@ -432,6 +432,8 @@ impl Worker {
         while let Some(next) = inputs.front() {
             if next.is_consensus_message() {
                 self.shard.step_consensus(now, inputs, store, output);
+            } else if next.is_client_read() {
+                self.shard.step_reads(now, inputs, store, output);
             } else if let Some(input) = inputs.pop_front() {
                 self.shard.step(now, input, store, output);
             }

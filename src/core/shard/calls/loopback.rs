@@ -40,6 +40,11 @@ impl Loopback {
         }
     }
 
+    #[inline]
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     /// Takes the next message that may be delivered.
     pub(crate) fn pop(&mut self) -> Option<Message> {
         while let Some((seq, message)) = self.pending.pop_front() {

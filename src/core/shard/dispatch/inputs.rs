@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use super::disk_queue::{DiskQueue, Write};
 use super::observers::Observers;
+use crate::api::Request;
 use crate::causality::NodeId;
 use crate::cluster::{Layout, LayoutRingExt, RollbackStatus, View};
 use crate::hash::Token;
@@ -23,7 +24,7 @@ use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
 };
 use crate::shard::protocol::consensus::Envelope;
-use crate::shard::protocol::{CallId, Input, Message, Nack, Relay};
+use crate::shard::protocol::{CallId, Input, Message, Nack, Relay, Ticket};
 use crate::shard::replica::Forwards;
 use crate::shard::replication::batch::locks::Address;
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
@@ -65,14 +66,7 @@ impl Features {
     pub(crate) fn on_input(&mut self, cx: &mut Context<'_>, input: Input, before: Option<&View>) {
         match input {
             Input::Tick => self.on_tick(cx),
-            Input::Client { ticket, mut request } => {
-                request.left_ms = request.initial_timeout_ms(cx.latency.round_trips.longest_ms());
-                if let Some(cost) = self.disk_queue.delays_request(cx, &request) {
-                    self.disk_queue.push(cx.now.mono, Write::Client(ticket, request), cost);
-                } else if let Some(request) = self.evictor.admit(cx, ticket, request) {
-                    self.on_client(cx, ticket, request);
-                }
-            }
+            Input::Client { ticket, request } => self.on_request(cx, ticket, request),
             Input::Peer { from, message } => match self.disk_queue.delays_message(cx, &message) {
                 Some(cost) => self.disk_queue.push(cx.now.mono, Write::Peer(from, message), cost),
                 None => self.on_peer(cx, from, message),
@@ -84,6 +78,27 @@ impl Features {
             Input::Sick(_) => {}
         }
         self.finish_step(cx);
+    }
+
+    /// Routes the reads of clients at the front of `inputs`.
+    pub(crate) fn on_client_reads(&mut self, cx: &mut Context<'_>, inputs: &mut VecDeque<Input>) {
+        while inputs.front().is_some_and(Input::is_client_read)
+            && let Some(Input::Client { ticket, request }) = inputs.pop_front()
+        {
+            self.on_request(cx, ticket, request);
+            self.run_loopback(cx);
+        }
+        self.finish_step(cx);
+    }
+
+    #[inline(always)]
+    fn on_request(&mut self, cx: &mut Context<'_>, ticket: Ticket, mut request: Box<Request>) {
+        request.left_ms = request.initial_timeout_ms(cx.latency.round_trips.longest_ms());
+        if let Some(cost) = self.disk_queue.delays_request(cx, &request) {
+            self.disk_queue.push(cx.now.mono, Write::Client(ticket, request), cost);
+        } else if let Some(request) = self.evictor.admit(cx, ticket, request) {
+            self.on_client(cx, ticket, request);
+        }
     }
 
     /// Routes the consensus messages at the front of `inputs`.
@@ -169,7 +184,7 @@ impl Features {
     }
 
     /// Lets writes go on that have waited for evictions, and starts further evictions.
-    #[inline]
+    #[inline(always)]
     fn run_evictor(&mut self, cx: &mut Context<'_>) {
         if self.evictor.is_off(cx.view) {
             return;
@@ -409,7 +424,19 @@ impl Features {
 
     /// Handles this shard's messages to itself whose puts are durable, and reruns the inputs that
     /// waited for newly released keys.
+    #[inline(always)]
     pub(super) fn run_loopback(&mut self, cx: &mut Context<'_>) {
+        let is_idle = cx.submitted.is_empty()
+            && cx.queues.freed.is_empty()
+            && !cx.loopback.has_pending()
+            && cx.available.retries.is_empty()
+            && !cx.partitions.has_batch_logs();
+        if !is_idle {
+            self.drain_loopback(cx);
+        }
+    }
+
+    fn drain_loopback(&mut self, cx: &mut Context<'_>) {
         loop {
             self.consensus.client.start_submitted(cx);
             if let Some((token, queue)) = cx.queues.freed.pop_front() {

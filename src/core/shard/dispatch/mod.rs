@@ -193,6 +193,20 @@ impl Shard {
         cx.end_step();
     }
 
+    /// Starts all reads of clients at the front of `inputs` in one step.
+    pub(crate) fn step_reads(
+        &mut self,
+        now: Now,
+        inputs: &mut VecDeque<Input>,
+        table: &mut dyn Table,
+        out: &mut Output,
+    ) {
+        self.shared.clocks.advance(now);
+        let mut cx = self.shared.context(now, table, out);
+        self.features.on_client_reads(&mut cx, inputs);
+        cx.end_step();
+    }
+
     /// Whether the shard goes on with something once its puts are durable.
     pub(crate) fn continues_after_sync(&self) -> bool {
         self.shared.loopback.awaits_put_after(Seq(0))

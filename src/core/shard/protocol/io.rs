@@ -70,11 +70,17 @@ pub enum Input {
 
 impl Input {
     #[inline]
+    pub(crate) fn is_client_read(&self) -> bool {
+        matches!(self, Self::Client { request, .. } if matches!(request.op, Op::Get { .. }))
+    }
+
+    #[inline]
     pub(crate) fn is_consensus_message(&self) -> bool {
         matches!(self, Self::Peer { message, .. } if message.as_consensus().is_some())
     }
 
     /// For a single-key request or a replicated write, the key's token and whether it is a read.
+    #[inline]
     pub fn key(&self) -> Option<(Token, bool)> {
         match self {
             Self::Client { request, .. } => {

@@ -325,6 +325,11 @@ impl Partitions {
         mem::take(&mut self.has_changed)
     }
 
+    #[inline]
+    pub(crate) fn has_batch_logs(&self) -> bool {
+        !self.batch_logs.is_empty()
+    }
+
     /// The batch logs put since the last call, and whether each one now exists.
     pub(crate) fn take_batch_logs(&mut self) -> Vec<(Key, bool)> {
         mem::take(&mut self.batch_logs)

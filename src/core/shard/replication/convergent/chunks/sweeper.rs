@@ -78,7 +78,7 @@ impl Sweeper {
     }
 
     /// Schedules the work that the puts of this step call for.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_news(&mut self, cx: &mut Context<'_>) {
         while let Some(id) = cx.partitions.chunked.new_partitions.pop() {
             if cx.table.count(id, CHUNK_BUCKET) > 0 {
