@@ -12,25 +12,26 @@ use crate::encoding::varint;
 #[derive(Debug)]
 pub(in crate::store) struct Reader<'a> {
     bytes: &'a Bytes,
-    at: usize,
+    /// The end of `bytes` that has not been read.
+    rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
     /// Starts reading at byte `at`.
     pub(in crate::store) fn new(bytes: &'a Bytes, at: usize) -> Self {
-        Self { bytes, at }
+        Self { bytes, rest: bytes.get(at..).unwrap_or_default() }
     }
 
     /// Reads `length` bytes without copying them.
+    #[inline(always)]
     pub(in crate::store) fn slice(&mut self, length: usize) -> Option<Bytes> {
-        let end = self.at.checked_add(length).filter(|&end| end <= self.bytes.len())?;
-        let slice = self.bytes.slice(self.at..end);
-        self.at = end;
-        Some(slice)
+        let start = self.position();
+        self.skip(length)?;
+        Some(self.bytes.slice(start..self.position()))
     }
 
     pub(in crate::store) fn skip(&mut self, length: usize) -> Option<()> {
-        self.at = self.at.checked_add(length).filter(|&end| end <= self.bytes.len())?;
+        self.rest = self.rest.get(length..)?;
         Some(())
     }
 
@@ -55,38 +56,44 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a varint, rejecting overlong encodings.
+    #[inline(always)]
     pub(in crate::store) fn varint(&mut self) -> Option<u64> {
         // Fast path: nearly all stored varints fit in one byte.
-        if let Some(&byte) = self.bytes.get(self.at).filter(|&&byte| byte < 0x80) {
-            self.at += 1;
+        if let &[byte @ ..0x80, ref rest @ ..] = self.rest {
+            self.rest = rest;
             return Some(u64::from(byte));
         }
-        let (value, length) = varint(self.bytes.get(self.at..)?)?;
-        self.at += length;
+        let (value, length) = varint(self.rest)?;
+        self.skip(length)?;
         Some(value)
     }
 
     /// Reads an element count. Each element takes at least one byte, so a count above the remaining
     /// length is rejected.
+    #[inline(always)]
     pub(in crate::store) fn count(&mut self) -> Option<usize> {
         let count = usize::try_from(self.varint()?).ok()?;
-        (count <= self.bytes.len() - self.at).then_some(count)
+        (count <= self.rest.len()).then_some(count)
     }
 
+    #[inline(always)]
     pub(in crate::store) fn dot(&mut self) -> Option<Dot> {
         Some(Dot { actor: Actor(self.u64()?), seq: self.varint()? })
     }
 
     /// Whether the cursor is exactly at byte `end`.
     pub(in crate::store) fn ends_at(&self, end: usize) -> bool {
-        self.at == end
+        self.position() == end
+    }
+
+    fn position(&self) -> usize {
+        self.bytes.len() - self.rest.len()
     }
 
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let end = self.at.checked_add(N)?;
-        let array = self.bytes.get(self.at..end)?.try_into().ok()?;
-        self.at = end;
-        Some(array)
+        let (array, rest) = self.rest.split_first_chunk()?;
+        self.rest = rest;
+        Some(*array)
     }
 }
 

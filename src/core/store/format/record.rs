@@ -140,8 +140,6 @@ const CRC_BYTES: usize = 4;
 /// Flags of a record.
 const AFTER_SYNC: u8 = 1;
 const STARTS_GROUP: u8 = 2;
-/// The sibling capacity to preallocate when decoding.
-const ENTRIES_LIKELY: usize = 1;
 
 /// The record type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,7 +271,9 @@ impl Header {
     }
 
     /// Parses a header without verifying the checksum; `None` if it is malformed.
+    #[inline(always)]
     pub(in crate::store) fn decode(bytes: &[u8]) -> Option<Self> {
+        let bytes: &[u8; HEADER_BYTES] = bytes.first_chunk()?;
         let length = u32::from_le_bytes(array_at(bytes, 4)?);
         let plausible = to_usize(u64::from(length)) >= HEADER_BYTES && length.is_multiple_of(8);
         if !plausible {
@@ -470,13 +470,18 @@ pub(in crate::store) fn decode_object(header: &Header, bytes: &Bytes, at: usize)
 }
 
 /// Reads the context and siblings; `gained` holds the record's new dots.
+#[inline(always)]
 pub(in crate::store) fn read_object(reader: &mut Reader<'_>, gained: &[Dot]) -> Option<Object> {
     let mut ctx = VersionVector::new();
     for _ in 0..reader.count()? {
         ctx.raise_to(reader.dot()?);
     }
     let count = reader.count()?;
-    let mut entries = Vec::with_capacity(count.min(ENTRIES_LIKELY));
+    if count == 1 {
+        let entry = read_entry(reader, gained)?;
+        return Some(Object { entries: vec![entry], ctx });
+    }
+    let mut entries = Vec::new();
     for _ in 0..count {
         entries.push(read_entry(reader, gained)?);
     }
@@ -566,8 +571,12 @@ fn put_dots(out: &mut BytesMut, dots: impl Iterator<Item = Dot> + Clone) {
 }
 
 /// Reads a list of dots. Nearly every record has exactly one.
+#[inline(always)]
 pub(in crate::store) fn read_dots(reader: &mut Reader<'_>) -> Option<Dots> {
     let count = reader.count()?;
+    if count == 1 {
+        return Some(Dots::from_buf([reader.dot()?]));
+    }
     let mut dots = Dots::new();
     for _ in 0..count {
         dots.push(reader.dot()?);
@@ -608,6 +617,7 @@ fn put_entry(out: &mut BytesMut, entry: &Entry, gained: Option<usize>) {
     out.extend_from_slice(&entry.payload);
 }
 
+#[inline(always)]
 fn read_entry(reader: &mut Reader<'_>, gained: &[Dot]) -> Option<Entry> {
     let (tag, flags) = (reader.u8()?, reader.u8()?);
     let dot = if flags & ADDED == 0 {

@@ -584,6 +584,7 @@ impl Store {
 
     /// The record of an index entry, if it is in memory. A pending record comes with its put's
     /// sequence number.
+    #[inline(always)]
     fn in_memory(&mut self, Entry { token, place, .. }: Entry) -> Option<InMemory<'_>> {
         if let Some(index) = place.pending_index(self.pending_first) {
             let Pending { what, seq, .. } = &self.pending[to_usize(index)];
@@ -1019,6 +1020,7 @@ impl InMemory<'_> {
     }
 
     /// The record's object, and the put that must be durable before a reply may reveal it.
+    #[inline(always)]
     fn lookup(&self) -> (Lookup, Seq) {
         let (object, seq) = match self {
             Self::Pending(_, object, seq) => ((*object).clone(), *seq),

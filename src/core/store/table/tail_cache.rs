@@ -126,12 +126,17 @@ impl Tail {
     }
 
     /// The buffer and offset of the record at `place`, if it is cached.
-    #[inline]
+    #[inline(always)]
     pub(in crate::store) fn find(&self, place: Location) -> Option<(&Bytes, usize)> {
-        let (pieces, first) = self.first_near(place)?;
-        let mut near = (first..).map_while(|index| pieces.get(index));
-        let piece = near.find(|piece| place.offset() < piece.end())?;
-        Some((&piece.bytes, to_usize(place.offset().checked_sub(piece.offset)?)))
+        let (pieces, mut index) = self.first_near(place)?;
+        loop {
+            let piece = pieces.get(index)?;
+            let at = to_usize(place.offset().checked_sub(piece.offset)?);
+            if at < piece.bytes.len() {
+                return Some((&piece.bytes, at));
+            }
+            index += 1;
+        }
     }
 
     /// Prefetches the records at these locations into the CPU cache, and calls `missing` for those
@@ -154,8 +159,14 @@ impl Tail {
     }
 
     /// The pieces of the segment of `place`, and the index of the first that may hold it.
+    #[inline(always)]
     fn first_near(&self, place: Location) -> Option<(&VecDeque<Piece>, usize)> {
-        let segment = &self.segments[self.position(place.segment()?).ok()?];
+        let (number, newest) = (place.segment()?, self.segments.back()?);
+        let segment = if newest.number == number {
+            newest
+        } else {
+            &self.segments[self.position(number).ok()?]
+        };
         let first = segment.pages.get(to_usize(place.offset() / PAGE_BYTES))?;
         Some((&segment.pieces, first.saturating_sub(segment.gone)))
     }

@@ -143,6 +143,10 @@ impl Entry {
         self.mark & !FLAGS
     }
 
+    fn has_key_of(&self, new: &Self) -> bool {
+        self.token == new.token && self.fingerprint() == new.fingerprint() && !self.is_lost()
+    }
+
     /// Whether the key has siblings.
     pub(in crate::store) fn is_live(self) -> bool {
         self.mark & LIVE != 0
@@ -258,6 +262,7 @@ impl Index {
     }
 
     /// All entries of a token, and the position of the first.
+    #[inline(always)]
     fn search(&self, token: Token) -> (&[Entry], PositionHint) {
         let (region, position_hint) =
             (&self.regions[region(token)], self.position_hint[hint_index(token)]);
@@ -270,10 +275,7 @@ impl Index {
                 return (&entries[position_hint.entry..=position_hint.entry], position_hint);
             }
         }
-        let position = region.position(token);
-        let Some(bucket) = region.buckets.get(position) else { return (&[], position_hint) };
-        let run = bucket.run_of(token);
-        (&bucket.entries[run.clone()], PositionHint { bucket: position, entry: run.start })
+        region.search(token)
     }
 
     /// Prefetches up to [`AT_ONCE`] tokens, interleaving their searches to overlap cache misses.
@@ -339,18 +341,22 @@ impl Index {
     /// Inserts an entry, replacing that of the same key or, if `repairs_lost_record` is set, a lost
     /// entry with the same token. Returns the replaced entry and the new position. `position_hint`
     /// is a position hint. O(WAL n).
+    #[inline(always)]
     pub(in crate::store) fn put(
         &mut self,
         entry: Entry,
         position_hint: PositionHint,
         repairs_lost_record: bool,
     ) -> (Option<Entry>, PositionHint) {
-        let same = |old: &Entry| {
-            old.token == entry.token && old.fingerprint() == entry.fingerprint() && !old.is_lost()
-        };
-        if let Some(old) = self.at(entry.token, position_hint).filter(|old| same(old)) {
-            return (Some(old.replace(entry)), position_hint);
+        match self.at(entry.token, position_hint).filter(|old| old.has_key_of(&entry)) {
+            Some(old) => (Some(old.replace(entry)), position_hint),
+            None => self.insert(entry, repairs_lost_record),
         }
+    }
+
+    /// [`Index::put`] without a hint.
+    fn insert(&mut self, entry: Entry, repairs_lost_record: bool) -> (Option<Entry>, PositionHint) {
+        let same = |old: &Entry| old.has_key_of(&entry);
         let region = &mut self.regions[region(entry.token)];
         if region.buckets.is_empty() {
             region.insert(Bucket::of(region_start(entry.token), Vec::new()));
@@ -472,8 +478,22 @@ impl Index {
 }
 
 impl Region {
+    /// All entries of a token, and the position of the first.
+    #[inline(never)]
+    fn search(&self, token: Token) -> (&[Entry], PositionHint) {
+        let position = self.position(token);
+        let Some(bucket) = self.buckets.get(position) else {
+            return (&[], PositionHint::default());
+        };
+        let run = bucket.run_of(token);
+        (&bucket.entries[run.clone()], PositionHint { bucket: position, entry: run.start })
+    }
+
     /// The index of the bucket for a token: the last one that starts at or below it.
     fn position(&self, token: Token) -> usize {
+        if self.starts.len() < 2 {
+            return 0;
+        }
         seek(&self.starts, self.guess(token), |&start| start <= token.0).saturating_sub(1)
     }
 
@@ -555,11 +575,13 @@ fn hint_index(token: Token) -> usize {
 ///
 /// The window around the estimate is counted rather than searched, to avoid branch mispredictions.
 fn seek<T>(sorted: &[T], near: usize, is_below: impl Fn(&T) -> bool) -> usize {
-    let Some(last) = sorted.len().checked_sub(1) else { return 0 };
     let Range { start, end } = around(near, sorted.len());
-    // A fixed count lets the loop unroll; a short slice repeats its last element.
-    let below = (0..SEARCH_WINDOW).filter(|at| is_below(&sorted[last.min(start + at)])).count();
-    let found = end.min(start + below);
+    // A fixed count lets the loop unroll.
+    let Some(window) = sorted[start..].first_chunk::<SEARCH_WINDOW>() else {
+        return sorted.iter().take_while(|item| is_below(item)).count();
+    };
+    let (found, last) =
+        (start + window.iter().filter(|item| is_below(item)).count(), sorted.len() - 1);
     let rest = if found == start && start > 0 {
         // Try nearby first: the answer is usually close, and distant entries are not cached.
         let close = start.saturating_sub(SEARCH_WINDOW / 2);
