@@ -117,6 +117,7 @@ impl CommitDraft {
     }
 
     /// Lists the group's next record, which must already be sealed.
+    #[inline(always)]
     pub(in crate::store) fn add(&mut self, header: &Header, record: &[u8]) {
         self.crcs.extend_from_slice(&header.crc.to_le_bytes());
         let mut name = [0; NAME_BYTES];
@@ -151,6 +152,7 @@ pub(in crate::store) fn commit_bytes(name_bytes: usize) -> usize {
 
 /// The bytes of a key's record that encode the dots added to its partition's clock, or the
 /// voters of a Votes record.
+#[inline(always)]
 fn gained<'a>(header: &Header, record: &'a [u8]) -> &'a [u8] {
     if !header.kind.is_of_key() {
         let voters = (header.kind == Kind::Votes).then(|| voter_list(record));

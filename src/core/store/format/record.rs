@@ -357,6 +357,7 @@ pub(in crate::store) fn checksum(record: &[u8], seed: Seed, offset: u64) -> u32 
 }
 
 /// Seals an encoded record for `offset`: fills in its LSN, group position and checksum.
+#[inline(always)]
 pub(in crate::store) fn seal(
     record: &mut [u8],
     placing: SealFields,
@@ -565,9 +566,12 @@ pub(in crate::store) fn encode(
     length
 }
 
-fn put_dots(out: &mut BytesMut, dots: impl Iterator<Item = Dot> + Clone) {
-    put_varint(out, to_u64(dots.clone().count()));
-    dots.for_each(|dot| put_dot(out, dot));
+#[inline(always)]
+fn put_dots(out: &mut BytesMut, dots: impl ExactSizeIterator<Item = Dot>) {
+    put_varint(out, to_u64(dots.len()));
+    for dot in dots {
+        put_dot(out, dot);
+    }
 }
 
 /// Reads a list of dots. Nearly every record has exactly one.
@@ -591,6 +595,7 @@ const EXPIRES: u8 = 2;
 const HAS_RID: u8 = 4;
 const HAS_PATH: u8 = 8;
 
+#[inline(always)]
 fn put_entry(out: &mut BytesMut, entry: &Entry, gained: Option<usize>) {
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
     let flags = flag(gained.is_some(), ADDED)

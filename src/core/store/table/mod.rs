@@ -357,6 +357,7 @@ impl Store {
     }
 
     /// The approximate memory used by the index, caches and pending puts, in bytes.
+    #[inline(always)]
     pub fn memory_bytes(&self) -> usize {
         let index = self.index.estimated_bytes() + self.values.memory_bytes();
         index + self.tail.bytes() + self.cache.bytes() + self.pending_bytes
@@ -753,7 +754,7 @@ impl Store {
     }
 
     /// Frees the record that a new index entry has replaced, and counts the keys.
-    #[inline]
+    #[inline(always)]
     fn on_replaced(&mut self, old: Option<Entry>, new: Entry, counted_in: (PartitionId, BucketId)) {
         if let Some(old) = old {
             self.free(old.place);

@@ -414,7 +414,7 @@ impl Wal {
         let has_votes =
             tally.is_vote || layout.headers.iter().any(|header| header.bucket == ACCEPTOR_BUCKET);
         let proves = layout.after_sync.then_some(layout.first_lsn);
-        let Finished { parts, end, next_lsn } = layout.finish(number);
+        let Finished { parts, end, next_lsn } = layout.finish();
         assert_eq!(end, offset + wanted, "a group takes the room that was looked for");
         if let Some(upto) = proves {
             let commit = parts.last().map_or(0, Bytes::len);
@@ -547,7 +547,7 @@ impl Layout {
         Self {
             parts: Vec::new(),
             tail: BytesMut::new(),
-            headers: Vec::with_capacity(staged.tally.records + 1),
+            headers: Vec::with_capacity(staged.tally.records),
             commit: CommitDraft::with_room(&staged.tally),
             at,
             first_lsn: wal.lsns.next,
@@ -596,15 +596,15 @@ impl Layout {
     }
 
     /// Ends the group with its Commit.
-    fn finish(mut self, segment: u32) -> Finished {
+    fn finish(mut self) -> Finished {
         let mut commit = BytesMut::new();
         self.commit.encode(&mut commit);
-        self.add(segment, &mut commit, &mut Vec::new());
+        let header = seal(&mut commit, self.placing(), self.seed, self.at);
+        let end = self.at + u64::from(header.length);
         self.parts.push(self.tail.freeze());
         self.parts.retain(|part| !part.is_empty());
         self.parts.push(commit.freeze());
-        let next_lsn = self.first_lsn + to_u64(self.headers.len());
-        Finished { parts: self.parts, end: self.at, next_lsn }
+        Finished { parts: self.parts, end, next_lsn: header.lsn + 1 }
     }
 
     fn placing(&self) -> SealFields {

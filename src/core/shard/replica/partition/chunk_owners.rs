@@ -51,7 +51,7 @@ impl Owners {
     }
 
     /// Notes the records of a put.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn track(&mut self, records: &Records) {
         if !self.counts.is_empty() {
             records.iter().for_each(|record| self.counts.on_put(record.key.token));

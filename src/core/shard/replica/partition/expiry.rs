@@ -36,6 +36,7 @@ pub(crate) struct ExpirySchedule {
 
 impl ExpirySchedule {
     /// Schedules the earliest expiry of a record that was written or found at startup.
+    #[inline(always)]
     pub(crate) fn track(&mut self, Record { key, partition, object, .. }: &Record) {
         self.expired.on_put(key, object);
         if let Some(expiry_ms) = object.expiries().min() {

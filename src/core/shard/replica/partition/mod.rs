@@ -497,7 +497,11 @@ impl Partition {
 
     /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live
     /// key loses its redundant context at its next write.
+    #[inline(always)]
     pub(crate) fn track_garbage(&mut self, key: &Key, object: &Object) {
+        if object.ctx.is_empty() {
+            return;
+        }
         self.retries.watch(key.token, &object.ctx);
         if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
             return;

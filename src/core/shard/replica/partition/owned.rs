@@ -228,8 +228,7 @@ impl Partitions {
                 comparison.touch(&record.key, record.cause);
             }
             self.dot_log_spare = spare;
-            record.stamp =
-                record.stamp.filter(|stamp| !WriteIdentity::of_stamp(stamp).is_forwarded());
+            record.stamp.take_if(|stamp| WriteIdentity::of_stamp(stamp).is_forwarded());
         }
         self.has_changed = true;
         let copy = self.stream.wants_records.then(|| records.clone());

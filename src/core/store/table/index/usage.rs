@@ -46,6 +46,7 @@ impl Entry {
 
 impl Index {
     /// Returns a new `entry` with its bucket, and with one use.
+    #[inline(always)]
     pub(in crate::store) fn with_bucket(&mut self, mut entry: Entry, bucket: BucketId) -> Entry {
         let next = to_u64(self.bucket_numbers.len()) + 1;
         let number = match self.bucket_numbers.get(&bucket) {
