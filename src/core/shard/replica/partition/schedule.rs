@@ -111,9 +111,19 @@ impl Schedule {
     }
 
     fn remove_at(&mut self, lowest: Token, index: usize) -> Token {
-        let mut entries = self.take_chunk(lowest);
-        let (token, _) = entries.remove(index);
+        let chunk = self.chunks.get_mut(&lowest).expect("the caller has found the chunk");
+        let (token, time) = chunk.entries.remove(index);
         self.entries -= 1;
+        let length = chunk.entries.len();
+        if length >= CHUNK_ENTRIES_MIN && chunk.entries.capacity() <= length + CHUNK_GROWTH {
+            if chunk.earliest == Some(time) {
+                chunk.earliest = chunk.entries.iter().map(|entry| entry.1).min();
+                self.due.remove(&(time, lowest));
+                self.due.extend(chunk.earliest.map(|time| (time, lowest)));
+            }
+            return token;
+        }
+        let entries = self.take_chunk(lowest);
         let previous = (entries.len() < CHUNK_ENTRIES_MIN)
             .then(|| self.chunks.range(..lowest).next_back())
             .flatten()
