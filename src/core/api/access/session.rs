@@ -8,6 +8,7 @@ use crate::api::{Access, Consistency, Level, PlacedBucket, WriteContext};
 use crate::bounds::Bound;
 use crate::causality::{SessionPart, SessionToken};
 use crate::hash::{BucketId, Key, Token};
+use crate::limits::SESSION_SHOWN_KEYS_MAX;
 use crate::marks::sometimes;
 use crate::time::Mono;
 
@@ -40,16 +41,16 @@ pub struct Session {
     pub(crate) audience: Audience,
 }
 
-/// The contexts of recent plain reads, oldest first.
+/// The contexts of recent plain reads, newest first.
 ///
 /// Keys are identified by their ring token. On a collision, the other key's next write would create
 /// a sibling instead of superseding the current value.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Shown {
     values: VecDeque<(Token, WriteContext, Mono)>,
-    /// The low 32 bits of each token. Every read and write searches them and usually misses, so
-    /// they are stored densely for a vectorized comparison.
-    marks: VecDeque<u32>,
+    /// The low 16 bits of each token. Every read and write searches them and usually misses, so
+    /// they are stored densely for a vectorized comparison. Those beyond `values` are stale.
+    marks: [u16; SESSION_SHOWN_KEYS_MAX],
 }
 
 /// Tracks pipelined calls, which are answered in order, and the keys written while they wait. An
@@ -107,11 +108,11 @@ impl Session {
         }
         if self.shown.values.len() == Bound::RememberedReads.count() {
             sometimes!("a connection forgot its oldest read");
-            self.shown.values.pop_front();
-            self.shown.marks.pop_front();
+            self.shown.values.pop_back();
         }
-        self.shown.values.push_back((token, context, now));
-        self.shown.marks.push_back(mark(token));
+        self.shown.values.push_front((token, context, now));
+        self.shown.marks.copy_within(..SESSION_SHOWN_KEYS_MAX - 1, 1);
+        self.shown.marks[0] = mark(token);
     }
 
     /// The context for a plain write of `key`. Consumes the context of a read within the last
@@ -202,22 +203,31 @@ impl Waiting {
     }
 }
 
+impl Default for Shown {
+    fn default() -> Self {
+        Self { values: VecDeque::new(), marks: [0; SESSION_SHOWN_KEYS_MAX] }
+    }
+}
+
 impl Shown {
     /// Removes and returns the remembered context of a key and the time of the read.
     fn take(&mut self, token: Token) -> Option<(WriteContext, Mono)> {
         // No early exit, so that the compiler can vectorize the comparison.
         let wanted = mark(token);
-        if self.marks.iter().fold(0, |found, &mark| found | u32::from(mark == wanted)) == 0 {
+        if self.values.is_empty()
+            || !self.marks.iter().fold(false, |found, &mark| found | (mark == wanted))
+        {
             return None;
         }
         let index = self.values.iter().position(|(shown, ..)| *shown == token)?;
-        self.marks.remove(index);
+        self.marks.copy_within(index + 1.., index);
         self.values.remove(index).map(|(_, context, at)| (context, at))
     }
 }
 
-fn mark(token: Token) -> u32 {
-    u32::try_from(token.0 & u64::from(u32::MAX)).expect("half of 64 bits is 32 bits")
+fn mark(token: Token) -> u16 {
+    let [low, high, ..] = token.0.to_le_bytes();
+    u16::from_le_bytes([low, high])
 }
 
 #[cfg(test)]
