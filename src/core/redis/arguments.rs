@@ -55,7 +55,11 @@ impl<'a> Arguments<'a> {
         if self.len().saturating_sub(index) > COMMAND_KEYS_MAX {
             return Err(Fault::too_many_keys());
         }
-        (index..self.len()).map(|index| self.key(index)).collect()
+        let mut keys = Vec::with_capacity(self.len().saturating_sub(index));
+        for index in index..self.len() {
+            keys.push(self.key(index)?);
+        }
+        Ok(keys)
     }
 
     /// The arguments from `index` on, shared.

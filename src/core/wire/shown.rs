@@ -11,6 +11,7 @@ use crate::redis::merge;
 
 /// The value that a plain read returns, and the context for the reader's next write. `None` if
 /// there is no value.
+#[inline(always)]
 pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
     let winner = read.siblings.first()?;
     if Kind::of(winner) != Kind::String {

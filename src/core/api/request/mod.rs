@@ -68,6 +68,7 @@ pub enum Variation {
 
 impl Request {
     /// A request for `op` with the default consistency level and timeout.
+    #[inline]
     pub fn new(op: Op) -> Self {
         let left_ms = default_timeout_ms(&op);
         Self {

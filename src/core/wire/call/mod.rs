@@ -375,6 +375,7 @@ impl Call {
     }
 
     /// The requests that it has not handed out yet; of a walk, one that stands for all its pages.
+    #[inline]
     pub(super) fn requests(&self) -> &[Request] {
         match &self.work {
             Work::None | Work::One(One::Waits | One::Has(_)) => &[],
@@ -388,6 +389,7 @@ impl Call {
     }
 
     /// Whether [`Call::next_request`] has a request now.
+    #[inline]
     pub(super) fn has_request(&self) -> bool {
         !self.requests().is_empty()
     }
@@ -436,7 +438,9 @@ impl Call {
             filtered_bytes = before - reply_bytes(&given);
         }
         let dropped_bytes = filtered_bytes + self.keep(slot, given);
-        self.read_pages();
+        if self.is_ready() {
+            self.read_pages();
+        }
         dropped_bytes
     }
 
@@ -476,6 +480,7 @@ impl Call {
     }
 
     /// Keeps a reply. Returns how many of its bytes are dropped.
+    #[inline(always)]
     fn keep(&mut self, slot: u32, given: Box<Reply>) -> usize {
         match &mut self.work {
             Work::None => panic!("a call without requests gets no reply"),
@@ -508,6 +513,7 @@ impl Call {
     }
 
     /// Whether the answer can be written.
+    #[inline]
     pub fn is_ready(&self) -> bool {
         match &self.work {
             Work::None => true,
@@ -694,13 +700,16 @@ impl Replies {
     }
 }
 
+#[inline(always)]
 fn hide_expired(reply: &mut Reply, unix_ms: u64) {
     let is_live = |entry: &Entry| !entry.is_expired(unix_ms);
     match reply {
         Reply::Searched(searched) => searched.hide_expired(unix_ms),
         Reply::Read(read) => {
-            sometimes!("a value was over when it was shown", !read.siblings.iter().all(is_live));
-            read.hide_expired(unix_ms);
+            if !read.siblings.iter().all(is_live) {
+                sometimes!("a value was over when it was shown");
+                read.hide_expired(unix_ms);
+            }
         }
         Reply::Conflicts(conflicts) => {
             for (_, siblings) in &mut conflicts.items {

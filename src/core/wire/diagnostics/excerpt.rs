@@ -78,7 +78,7 @@ impl Words {
         words
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, word: &[u8]) {
         self.count += 1;
         if self.count <= WORDS_MAX {

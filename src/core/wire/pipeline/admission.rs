@@ -77,6 +77,7 @@ impl Pipeline {
     }
 
     /// The memory of the request that waits for its turn, in bytes.
+    #[inline]
     pub fn throttled_bytes(&self) -> usize {
         self.throttled.as_ref().map_or(0, |(_, request, _)| request.op.bytes())
     }

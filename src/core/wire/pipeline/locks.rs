@@ -100,7 +100,7 @@ impl Footprint {
             _ if requests.iter().any(|request| request.op.is_write()) => Mode::Write,
             _ => Mode::Read,
         };
-        let mut tokens = SmallVec::<[Token; 2]>::new();
+        let mut tokens = SmallVec::<[Token; 2]>::with_capacity(requests.len());
         for request in requests {
             if let Op::Batch { items, .. } = &request.op {
                 tokens.extend(items.iter().map(|item| item.key.token));

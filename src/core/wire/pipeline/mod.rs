@@ -233,6 +233,7 @@ impl Pipeline {
     }
 
     /// The request of the oldest runnable call, or of its run with at most so many scripts.
+    #[inline(always)]
     fn next_runnable(&mut self, scripts_max: u64) -> Option<(RequestSlot, Box<Request>)> {
         let number = *self.runnable.front()?;
         if self.unlocked.is_none() && self.entry(number).is_unsent() {

@@ -77,7 +77,7 @@ pub(super) enum Body {
         token: Token,
     },
     Values {
-        keys: Vec<Key>,
+        tokens: Vec<Token>,
     },
     Size,
     Page,
@@ -395,11 +395,11 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
         (Body::Deleted, None) => {
             writer.number(crate::wire::check::length(hits));
         }
-        (Body::Values { keys }, None) => {
+        (Body::Values { tokens }, None) => {
             writer.array(replies.len());
-            for (key, reply) in keys.iter().zip(replies) {
+            for (&token, reply) in tokens.iter().zip(replies) {
                 let Reply::Read(read) = reply else { unreachable!("a key was read") };
-                put_value(writer, key.token, read, session, now.mono);
+                put_value(writer, token, read, session, now.mono);
             }
         }
         (Body::Watched(_), None) => writer.simple("OK"),

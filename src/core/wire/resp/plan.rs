@@ -222,6 +222,7 @@ pub(super) fn request_id(arguments: Arguments<'_>, index: usize) -> Result<Reque
     })
 }
 
+#[inline(always)]
 pub(super) fn request(op: Op, session: &Session) -> Request {
     let witnessed = session.part(op.key());
     // Modified in place, because a request is too large to copy at every step.
@@ -235,6 +236,7 @@ pub(super) fn request(op: Op, session: &Session) -> Request {
 }
 
 /// Builds the request for a standard Redis command, whose reply has no context.
+#[inline(always)]
 pub(super) fn plain(op: Op, session: &Session) -> Request {
     let mut request = request(op, session);
     request.context = false;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::answer::Body;
 use super::plan::{Planner, plain, request};
 use crate::api::{self, Condition, Expiry, Item, Op, Request, Session, WriteContext};
-use crate::hash::Key;
 use crate::limits::BATCH_KEYS_MAX;
 use crate::redis::commands::{Command, Shortcut};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
@@ -185,9 +184,9 @@ impl Planner {
 
     fn mget(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let keys = arguments.keys_from(1)?;
-        let get = |key: &Key| plain(Op::Get { key: key.clone() }, session);
-        let requests = keys.iter().map(get).collect();
-        Ok(Call::many(requests, self.answer(Body::Values { keys })))
+        let tokens = keys.iter().map(|key| key.token).collect();
+        let requests = keys.into_iter().map(|key| plain(Op::Get { key }, session)).collect();
+        Ok(Call::many(requests, self.answer(Body::Values { tokens })))
     }
 
     fn mset(

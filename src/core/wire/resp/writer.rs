@@ -198,6 +198,11 @@ impl Writer<'_> {
                 let (tens, ones) = (b'0' + short / 10, b'0' + short % 10);
                 self.out.extend_from_slice(&[kind, tens, ones, b'\r', b'\n']);
             }
+            _ if let Ok(hundreds @ ..10) = u8::try_from(length / 100) => {
+                let [rest, ..] = (length % 100).to_le_bytes();
+                let [hundreds, tens, ones] = [hundreds, rest / 10, rest % 10].map(|it| b'0' + it);
+                self.out.extend_from_slice(&[kind, hundreds, tens, ones, b'\r', b'\n']);
+            }
             _ => {
                 self.out.put_u8(kind);
                 put_length(self.out, length);

@@ -91,6 +91,7 @@ impl Demand {
 
     /// The same for a sender that has started `earlier_units` since it last had all its answers,
     /// and whose last reply had `reply_bytes`.
+    #[inline(always)]
     pub(in crate::wire) fn following(
         request: &Request,
         view: &View,
@@ -172,6 +173,7 @@ fn has_spanning_scripts(op: &Op, view: &View) -> bool {
 }
 
 /// The class of an operation, its first key, and the units for its further keys or commands.
+#[inline(always)]
 fn classify(op: &Op) -> Option<(Class, Option<&Key>, usize)> {
     Some(match op {
         Op::Get { key } => (Class::Read, Some(key), 0),

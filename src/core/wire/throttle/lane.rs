@@ -124,6 +124,7 @@ impl Lane {
         !self.light.queue.is_empty() || kind == Kind::Heavy && !self.heavy.queue.is_empty()
     }
 
+    #[inline(always)]
     pub(super) fn has_room_for(&self, demand: &Demand, now: Mono) -> bool {
         let is_stuck = self.stuck_routes.contains_key(&demand.route) && !self.is_contended(now);
         self.has_room(demand.kind, is_stuck, now)
@@ -207,6 +208,7 @@ impl Lane {
     }
 
     /// Returns the number of the request.
+    #[inline(always)]
     pub(super) fn start(&mut self, demand: Demand, now: Mono) -> u32 {
         if self.idle_at.take().is_some_and(|at| now >= at) {
             self.window = Window::new(self.id);
@@ -289,6 +291,7 @@ impl Lane {
         (STUCK_TARGETS * self.window.target_us()).clamp(STUCK_US_MIN, STUCK_US_MAX)
     }
 
+    #[inline(always)]
     fn remove(&mut self, number: u32) -> Started {
         let index = usize::try_from(number.wrapping_sub(self.first)).unwrap_or(usize::MAX);
         if let Some(request) = self.started.get_mut(index).and_then(Option::take) {

@@ -143,6 +143,7 @@ impl Throttle {
     }
 
     /// Decides whether a sender may start a request. One without a demand always may.
+    #[inline(always)]
     pub fn ask(&mut self, sender: u64, demand: Option<Demand>, op: &Op, now: Mono) -> Verdict {
         let Some(demand) = demand.filter(|_| !planted(ExtraBug::AdmissionUnlimited)) else {
             return Verdict::Start(Permit::NONE);
@@ -308,6 +309,7 @@ impl Throttle {
     }
 
     /// How many scripts may share a commit, and so a timeout.
+    #[inline(always)]
     pub(super) fn scripts_max(&mut self, now: Mono) -> u64 {
         self.lane(LaneId { class: Class::Script, is_in_line: false }).run_units_max(now)
     }

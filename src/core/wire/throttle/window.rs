@@ -167,6 +167,7 @@ impl Window {
     }
 
     /// Takes a reply that came with `load` units in flight. Returns whether it ended a round.
+    #[inline(always)]
     pub(super) fn record(&mut self, sample: Sample, load: u64) -> bool {
         if (self.probe.measured.start..self.probe.ends).contains(&sample.started) {
             if sample.is_success && self.probe.measured.contains(&sample.started) {
