@@ -16,7 +16,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::api::search::Definition;
 use crate::api::{BucketChange, Replication, Reply, WriteContext};
@@ -184,6 +183,9 @@ impl Worker {
     /// call. Call it after every turn.
     pub fn take_report(&mut self) -> Option<ShardReport> {
         let new = self.shard.take_report();
+        if new.is_none() && self.reports.0.is_empty() {
+            return None;
+        }
         let released = self.reports.due(self.durable).last();
         new.and_then(|(seq, report)| self.reports.hold(seq, self.durable, report)).or(released)
     }
@@ -409,7 +411,8 @@ impl Worker {
     pub fn step_ahead(&mut self, now: Now, inputs: &mut VecDeque<Input>, turn: &mut Turn) {
         let load = u32::try_from(inputs.len()).unwrap_or(u32::MAX);
         if inputs.len() >= FORESEEN_MIN {
-            let keys: SmallVec<[_; AT_ONCE]> = inputs.iter().filter_map(Input::key).collect();
+            let mut keys = Vec::with_capacity(inputs.len());
+            inputs.iter().filter_map(Input::key).for_each(|key| keys.push(key));
             for keys in keys.chunks(AT_ONCE) {
                 self.shard.prefetch(keys);
                 self.store.prefetch(keys);
@@ -470,7 +473,9 @@ impl Worker {
     /// Releases the replies whose puts are durable, and fails those whose deadline has passed.
     fn reply(&mut self, now: Mono, turn: &mut Turn) {
         let durable = self.durable;
-        turn.replies.extend(self.replies.due(durable).map(HeldReply::kept));
+        if !self.replies.0.is_empty() {
+            turn.replies.extend(self.replies.due(durable).map(HeldReply::kept));
+        }
         let mut lates = self.output.late.drain(..).peekable();
         for (seq, ticket, reply) in self.output.replies.drain(..) {
             let late = lates.next_if(|(other, ..)| *other == ticket);
@@ -478,7 +483,7 @@ impl Worker {
             let seq = if planted(Bug::ReplyBeforeDurable) { Seq(0) } else { seq };
             let held_reply = HeldReply { ticket, reply, late };
             match self.replies.hold(seq, durable, held_reply) {
-                Some(held_reply) => turn.replies.push(held_reply.kept()),
+                Some(held_reply) => turn.replies.push((ticket, held_reply.reply)),
                 None => {
                     self.earliest_deadline =
                         late.map(|(at, _)| at).into_iter().chain(self.earliest_deadline).min();
@@ -584,8 +589,13 @@ impl<T> Default for HeldBack<T> {
 impl<T> HeldBack<T> {
     /// Releases `thing` at once if its put is durable; otherwise queues it after others that wait
     /// for the same put.
+    #[inline(always)]
     pub fn add(&mut self, seq: Seq, durable: Seq, thing: T, out: &mut Vec<T>) {
-        out.extend(self.hold(seq, durable, thing));
+        if seq <= durable {
+            out.push(thing);
+        } else {
+            self.queue(seq, thing);
+        }
     }
 
     /// Releases everything whose put is durable.
@@ -601,18 +611,22 @@ impl<T> HeldBack<T> {
     }
 
     /// Like [`HeldBack::add`], but returns the item; `None` = it was queued.
+    #[inline(always)]
     fn hold(&mut self, seq: Seq, durable: Seq, thing: T) -> Option<T> {
         if seq <= durable {
             return Some(thing);
         }
-        sometimes!("a reply or message was held back until durable");
-        // Nearly always the newest put: then this is a push to the end.
-        let place = match self.0.back() {
-            Some((last, _)) if *last > seq => self.0.partition_point(|(other, _)| *other <= seq),
-            Some(_) | None => self.0.len(),
-        };
-        self.0.insert(place, (seq, thing));
+        self.queue(seq, thing);
         None
+    }
+
+    fn queue(&mut self, seq: Seq, thing: T) {
+        sometimes!("a reply or message was held back until durable");
+        if self.newest() <= seq {
+            self.0.push_back((seq, thing));
+        } else {
+            self.0.insert(self.0.partition_point(|(other, _)| *other <= seq), (seq, thing));
+        }
     }
 
     /// Removes and returns everything whose put is durable.

@@ -17,7 +17,7 @@ use peerage_core::causality::NodeId;
 use peerage_core::cluster::Hello;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::redis::pubsub::Publishing;
-use peerage_core::shard::{Message, ShardId};
+use peerage_core::shard::{Input, Message, ShardId};
 use peerage_core::time::Mono;
 use peerage_core::wire::peer::{self, Bundler, Frame, Published};
 use peerage_core::wire::{Discovery, SiteTraffic};
@@ -510,7 +510,7 @@ struct FramesByThread<'a> {
     shared: &'a Shared,
     link: &'a Link,
     control: Vec<peerage_core::cluster::Message>,
-    shards: Vec<(Vec<(NodeId, Message)>, usize)>,
+    shards: Vec<(Vec<Input>, usize)>,
     /// The number of the last publication on this link.
     published: Option<Published>,
 }
@@ -558,6 +558,10 @@ impl<'a> FramesByThread<'a> {
             let before = received.len();
             if let Some(messages) = peer::take_bundle(received)? {
                 let bytes = (before - received.len()) / messages.len();
+                let share = messages.len() / self.shards.len();
+                for (queued, _) in &mut self.shards {
+                    queued.reserve(share);
+                }
                 messages.for_each(|message| self.enqueue(message, bytes));
             } else if let Some(conditions) = peer::take_conditions(received)? {
                 self.link.conditions_received.store(conditions.0, Ordering::Relaxed);
@@ -627,7 +631,7 @@ impl<'a> FramesByThread<'a> {
     #[inline]
     fn enqueue(&mut self, message: Message, bytes: usize) {
         let (queued, weight) = &mut self.shards[self.shared.shard_of(&message)];
-        queued.push((self.link.node, message));
+        queued.push(Input::Peer { from: self.link.node, message });
         *weight += bytes.max(MESSAGE_WEIGHT_MIN);
     }
 

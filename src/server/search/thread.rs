@@ -14,7 +14,7 @@ use std::time::Duration;
 use peerage_core::limits::INDEX_QUEUE_BYTES_MAX;
 use peerage_core::search::protocol::IndexAnswer;
 use peerage_core::search::{Inbox, Indexer, Job, Outgoing, Work};
-use peerage_core::shard::{Message, SearchMessage, SearchMessageExt};
+use peerage_core::shard::{Input, Message, SearchMessage, SearchMessageExt};
 use peerage_core::time::Mono;
 use peerage_core::wire::{GaugesExt, IndexStatus};
 use tantivy::schema::Value;
@@ -174,7 +174,7 @@ pub(crate) fn run(shared: &Arc<Shared>, folder: &Path, model_dir: PathBuf) {
 /// Sends a message of the index to the shard that it is for.
 pub(super) fn post(shared: &Shared, message: Message) {
     let mailbox = &shared.shards[shared.shard_of(&message)];
-    mailbox.post(Mail::Messages(vec![(shared.identity.node, message)]), 1);
+    mailbox.post(Mail::Messages(vec![Input::Peer { from: shared.identity.node, message }]), 1);
 }
 
 impl IndexThread<'_> {

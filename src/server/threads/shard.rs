@@ -56,7 +56,7 @@ use crate::{health, panic};
 #[derive(Debug)]
 pub(crate) enum Mail {
     /// Messages from other shards, local or remote.
-    Messages(Vec<(NodeId, Message)>),
+    Messages(Vec<Input>),
     /// Client requests that another shard has handed off, and the view that it had.
     Requests(Arc<View>, Vec<Input>),
     /// The replies to requests that this shard has handed off.
@@ -269,7 +269,9 @@ impl Shell {
         if let Some(all) = worker.shard_mut().take_invalidations() {
             self.invalidate(all, &mut self.touched.borrow_mut());
         }
-        worker.end_waits(&self.ended_waits.take());
+        if !self.ended_waits.borrow().is_empty() {
+            worker.end_waits(&self.ended_waits.take());
+        }
         if worker.evicted() > evicted {
             shared.stats.gauges.add_evicted_keys(worker.evicted() - evicted);
         }
@@ -369,12 +371,7 @@ impl Shell {
 
     fn open(self: &Rc<Self>, mail: Mail, worker: &mut Worker, turn: &mut Turn) {
         match mail {
-            Mail::Messages(messages) => {
-                let mut inbox = self.inbox.borrow_mut();
-                inbox.extend(
-                    messages.into_iter().map(|(from, message)| Input::Peer { from, message }),
-                );
-            }
+            Mail::Messages(messages) => self.inbox.borrow_mut().extend(messages),
             Mail::Requests(view, requests) => {
                 // The client may rely on a layout that is still on its way here, for example after
                 // it created a bucket. It is the next one to come, so no view is skipped.
@@ -593,13 +590,13 @@ impl Shell {
         }
         let shared = &self.shared;
         let me = shared.identity.node;
-        let mut local: Vec<Vec<(NodeId, Message)>> = Vec::new();
+        let mut local: Vec<Vec<Input>> = Vec::new();
         let level = self.view.borrow().layout.as_ref().map(|layout| layout.feature_level);
         let mut remote = links::Outgoing::new(published.count > 0, level);
         for (to, message) in messages.drain(..) {
             if to == me {
                 local.resize_with(shared.shards.len(), Vec::new);
-                local[shared.shard_of(&message)].push((me, message));
+                local[shared.shard_of(&message)].push(Input::Peer { from: me, message });
             } else {
                 remote.add(to, message);
             }
