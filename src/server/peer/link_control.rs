@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::woken::when_woken;
 use crate::threads::pause::Pauses;
 
 /// Controls which nodes of a local cluster can reach each other. Clones share one state, and a
@@ -63,7 +64,7 @@ impl LinkControl {
             let is_open = !cuts.borrow_and_update().contains(&direction);
             tokio::select! {
                 biased;
-                _ = cuts.changed() => {}
+                _ = when_woken(cuts.changed()) => {}
                 result = &mut writer, if is_open => return result,
             }
         }

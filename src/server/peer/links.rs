@@ -28,6 +28,7 @@ use tokio::time::{Duration, sleep, timeout};
 use super::delay::Delayed;
 use super::publications::{self, Publications};
 use super::queue::Queue;
+use super::woken::when_woken;
 use crate::log_target::log;
 use crate::metrics::Counter;
 use crate::os::clock::Clock;
@@ -404,13 +405,12 @@ async fn pump_frames(
     received: BytesMut,
 ) -> String {
     let reader = Delayed::new(reader, shared.links.delay(&shared.name, &link.name));
+    let writing = shared.links.unless_cut(&shared.name, &link.name, write(link, writer));
     tokio::select! {
         biased;
-        () = link.closing.notified() => String::from("replaced by another link"),
-        () = cut(shared, link) => String::from(CUT),
-        error = shared.links.unless_cut(&shared.name, &link.name, write(link, writer)) => {
-            error.to_string()
-        }
+        () = when_woken(link.closing.notified()) => String::from("replaced by another link"),
+        () = when_woken(cut(shared, link)) => String::from(CUT),
+        error = when_woken(writing) => error.to_string(),
         // Last, or a peer that sends without pause would keep its acknowledgements from leaving.
         reason = read(shared, link, reader, received) => reason,
     }

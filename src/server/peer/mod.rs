@@ -13,5 +13,6 @@ pub(super) mod queue;
 mod rotation;
 pub(super) mod seeds;
 mod transport;
+mod woken;
 
 pub use link_control::LinkControlExt;

@@ -286,8 +286,9 @@ async fn run_timers(control: Rc<Control>) {
     let mut timer = pin!(sleep(Duration::ZERO));
     loop {
         let deadline = control.cluster.borrow().deadline();
-        if let Some(at) = deadline {
-            timer.as_mut().reset(clock.instant(at));
+        if let Some(at) = deadline.map(|at| clock.instant(at)).filter(|at| *at != timer.deadline())
+        {
+            timer.as_mut().reset(at);
         }
         tokio::select! {
             biased;

@@ -87,13 +87,14 @@ impl<T> Mailbox<T> {
 
     /// Waits until the queued messages weigh less than `bound`.
     pub(crate) async fn room(&self, bound: usize) {
-        loop {
+        let is_full =
+            || self.waiting.lock().unwrap_or_else(PoisonError::into_inner).weight >= bound;
+        while is_full() {
             let mut taken = pin!(self.taken.notified());
             taken.as_mut().enable();
-            if self.waiting.lock().unwrap_or_else(PoisonError::into_inner).weight < bound {
-                return;
+            if is_full() {
+                taken.await;
             }
-            taken.await;
         }
     }
 }
