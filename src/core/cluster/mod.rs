@@ -72,7 +72,7 @@ use crate::hash::PartitionId;
 use crate::limits;
 
 use crate::seq::Seq;
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, earliest};
 use bootstrap::Bootstrap;
 use context::Context;
 use journal::Recovered;
@@ -333,7 +333,7 @@ impl Cluster {
             return Some(cx.now.mono);
         }
         let next_proposal = self.consensus.next_attempt().filter(|_| !self.rollback.is_checking());
-        [
+        earliest([
             cx.links.deadline(),
             self.consensus.deadline(),
             self.bootstrap.deadline(cx),
@@ -345,10 +345,7 @@ impl Cluster {
             self.detector.deadline(cx),
             self.clocks.deadline(cx),
             self.handshakes.stray.deadline(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ])
         .map(|due| due.max(cx.now.mono))
     }
 
