@@ -438,6 +438,8 @@ bugs! {
     StaleNameCounts = "stale-name-counts",
     /// A conversion copies only the first part of a large collection. Z1.
     ConversionCopiesOnePart = "conversion-copies-one-part",
+    /// The upload of a conversion expires while its next part is under way. Z2.
+    ConversionOutlastsItsUpload = "conversion-outlasts-its-upload",
     /// A conversion resumes after the keys whose copy was interrupted. Z1.
     ConversionSkipsFailedBatch = "conversion-skips-failed-batch",
     /// A write that replaces a retried one leaves the attempts that it has not seen. K1.

@@ -10,8 +10,16 @@ use crate::api::transaction::{Impact, Transaction};
 use crate::api::{Fault, Upload};
 use crate::hash::Key;
 use crate::legacy::transaction::encode_relocation;
+use crate::limits::PAGE_READ_TIMEOUT_MS;
+use crate::planted::{ExtraBug, planted};
 use crate::redis::transaction::Builder;
 use crate::redis::{Refusal, Value, aborted};
+
+/// The longest that a conversion waits for one of its commands.
+pub(crate) const WRITE_TIMEOUT_MS_MAX: u32 = 4 * PAGE_READ_TIMEOUT_MS;
+/// Two parts of a copy are a write, a read and another write apart. An upload that expired sooner
+/// would begin again forever, while its bucket is paused.
+const PART_GAP_MS_MAX: u64 = 3 * WRITE_TIMEOUT_MS_MAX as u64;
 
 /// What happens to the keys of the transaction. Repeating it does no harm.
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,7 +54,13 @@ pub(super) fn run(
                 keyspace.set_payload(key, kind, payload, expiry_ms);
             }
         }
-        Relocation::Upload(part) => upload::add(keyspace, &part).map_err(Refusal::into_fault)?,
+        Relocation::Upload(part) => {
+            let mut gap_ms = PART_GAP_MS_MAX;
+            if planted(ExtraBug::ConversionOutlastsItsUpload) {
+                gap_ms = 0;
+            }
+            upload::add(keyspace, &part, gap_ms).map_err(Refusal::into_fault)?;
+        }
         Relocation::Delete => keys.iter().for_each(|key| keyspace.delete(key)),
     }
     Ok(Value::ok())

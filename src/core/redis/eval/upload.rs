@@ -22,12 +22,17 @@ use crate::redis::{Refusal, aborted};
 
 /// Adds one part. After an error the keyspace must be dropped.
 pub(crate) fn run(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Stop> {
-    let result = add(keyspace, upload).map_err(Refusal::into_fault);
+    let result = add(keyspace, upload, 0).map_err(Refusal::into_fault);
     keyspace.end_command(super::keyspace::journal::STORE, None);
     keyspace.take_stop().map_or_else(|| Ok(result.and_then(|()| keyspace.check_size())?), Err)
 }
 
-pub(super) fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Refusal> {
+/// The upload then waits for its next part for the usual time, and at least for `gap_ms`.
+pub(super) fn add(
+    keyspace: &mut Keyspace<'_>,
+    upload: &Upload,
+    gap_ms: u64,
+) -> Result<(), Refusal> {
     let Upload { key, staging: [before, after], kind, payload, .. } = upload;
     if upload.is_cancelled {
         keyspace.delete(before);
@@ -52,7 +57,7 @@ pub(super) fn add(keyspace: &mut Keyspace<'_>, upload: &Upload) -> Result<(), Re
         stored.expiry_ms = keyspace.new_expiry_ms(key, expiry);
         keyspace.set(key, stored);
     }
-    keyspace.set_expiry(after, keyspace.unix_ms() + Bound::UploadIdleMs.get());
+    keyspace.set_expiry(after, keyspace.unix_ms() + Bound::UploadIdleMs.get().max(gap_ms));
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use crate::hash::{BucketId, DEFAULT_BUCKET, Token};
 use crate::limits::{COLLECTION_PAGE_BYTES, PAGE_READ_TIMEOUT_MS as TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
+use crate::redis::eval::relocation::WRITE_TIMEOUT_MS_MAX;
 use crate::shard::calls::{Context, Event, Next, Operation, OperationId, log_requests};
 use crate::shard::features::admin::census::{self, Census, RETRY_MS};
 use crate::shard::protocol::Message;
@@ -36,7 +37,6 @@ const PART_PAGES: usize = 16;
 const CHECKPOINT_MS: u64 = 3_000;
 /// The longest pause after a failure.
 const PAUSE_MS_MAX: u64 = 500;
-const WRITE_TIMEOUT_MS_MAX: u32 = 4 * TIMEOUT_MS;
 
 #[derive(Debug)]
 pub(crate) struct ConversionOp {
