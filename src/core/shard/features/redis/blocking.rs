@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use crate::api::deadline::Deadline;
 use crate::api::transaction::{Arrival, Statement, Transaction, Wait};
-use crate::api::{Command, Fault, Op, Reply, Request};
+use crate::api::{Command, Fault, FaultReason, Op, Reply, Request};
 use crate::limits::{BLOCKED_RENEWAL_MS, WRITE_TIMEOUT_MS};
 use crate::marks::sometimes;
 use crate::redis::blocking::Part;
@@ -177,10 +177,16 @@ impl BlockingOp {
         }
     }
 
-    /// A client that is already blocked keeps waiting through an election or a brief overload.
+    /// A client that is already blocked keeps waiting through an election or a brief overload. Any
+    /// client waits for a key that is in use, and its age keeps its place in that line.
     fn on_fault(self: Box<Self>, cx: &mut Context<'_>, fault: Fault) -> Next<Self> {
+        let has_time = !self.timeout().has_passed(cx.now.mono);
+        if has_time && FaultReason::of(&fault) == Some(FaultReason::KeyInUse) {
+            // A pause could reach the timeout, and report as empty a key that was never read.
+            return self.pause(cx, 0);
+        }
         let is_passing = matches!(fault, Fault::Unavailable { .. } | Fault::Overloaded { .. });
-        if self.has_waited && is_passing && !self.timeout().has_passed(cx.now.mono) {
+        if self.has_waited && is_passing && has_time {
             return self.pause(cx, RETRY_MS);
         }
         cx.abort(self.origin, fault)

@@ -4,7 +4,7 @@ mod groups;
 
 use std::collections::BTreeMap;
 
-use crate::api::transaction::Statement;
+use crate::api::transaction::{Statement, Wait};
 use crate::api::{
     Attempt, Command, Consistency, Fault, FaultReason, Op, Outcome, Reply, Request, RequestId,
 };
@@ -215,6 +215,22 @@ fn a_line_behind_an_intent_whose_home_is_down_is_refused() {
         let Reply::Fault(fault) = &world.replies[&ticket] else { panic!("it passed the intent") };
         assert!(fault.to_string().starts_with("a key is in use"), "{fault}");
     }
+}
+
+#[test]
+fn a_blocking_command_waits_for_a_locked_key_until_its_own_timeout() {
+    let (mut world, kept) = with_stranded_intent();
+    let [patient, hurried] = [60, 1].map(|seconds| {
+        let mut request = without_multi(&format!("BZPOPMIN a {seconds}"));
+        if let Op::Conditional(command) = &mut request.op
+            && let Command::Transaction(transaction) = &mut **command
+        {
+            transaction.wait = Some(Wait { timeout_ms: seconds * 1_000, began: None });
+        }
+        world.call(kept[0], Request { left_ms: 2 * WRITE_TIMEOUT_MS, ..request })
+    });
+    assert!(matches!(value(&patient), Value::Blocked(..)), "{patient:?}");
+    assert_eq!(hurried, Reply::Fault(FaultReason::KeyInUse.into_fault()));
 }
 
 #[test]
