@@ -21,8 +21,13 @@ REFUSED_SHARE = 0.08
 # So many transactions across partitions must succeed for each seed, and this share of them.
 SPANNING_PER_SEED = 3
 SPANNING_SHARE = 0.4
-# So many requests from the whole command table must succeed for each seed.
-DRAWN_PER_SEED = 15
+# So often must each of these verdicts be reached for each seed.
+VERDICTS_PER_SEED = {
+    "CT1 a drawn request succeeded": 15,
+    "SP2 a transaction succeeded beside steady writes": 0.12,
+    "SP7 a lock without an owner was timed": 1,
+    "V2 a majority served a write during a cut": 7,
+}
 # The ceilings count runs out of so many.
 CEILING_SEEDS = 200
 # The most runs that may use each kind of excuse. A kind that is not listed fails.
@@ -64,6 +69,7 @@ EXCUSE_CEILINGS = {
     # Failed or late requests.
     "a client repeated a write whose reply was not kept": 6,
     "a key that only corrupt disks hold waited for a read": 5,
+    "a lock stayed beside a slow log or a lagging replica": 8,
     "a read waited for a voter to catch up": 4,
     "a request timed out on slow disks, and was sent again": 4,
     "a secondary was cut off from a working primary": 4,
@@ -121,9 +127,10 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
     )
     if succeeded < max(SPANNING_PER_SEED * summary["seeds"], SPANNING_SHARE * (succeeded + failed)):
         found.append(f"only {succeeded} transactions across partitions succeeded; {failed} failed")
-    drawn = summary["account"]["verdicts"].get("CT1 a drawn request succeeded", 0)
-    if drawn < DRAWN_PER_SEED * summary["seeds"]:
-        found.append(f"only {drawn} requests from the whole command table succeeded")
+    for verdict, per_seed in VERDICTS_PER_SEED.items():
+        times = account["verdicts"].get(verdict, 0)
+        if times < per_seed * summary["seeds"]:
+            found.append(f"the verdict '{verdict}' was reached only {times} times")
     return found
 
 

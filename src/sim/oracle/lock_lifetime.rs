@@ -23,8 +23,10 @@ use super::catch_up::position;
 use super::majority::Topology;
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
+use crate::trace::excuses::{Cause, Reason};
 
 const FREED: &str = "SP7 no lock outlives its owner";
+const HINDERED: Reason = Reason::delay("a lock stayed beside a slow log or a lagging replica");
 const BOUND_US: u64 = 3_000_000;
 const SLOW_LOG_US: u64 = 12_000_000;
 /// The messages in a row of a question to the owner, and of an election and a round in two logs.
@@ -46,6 +48,8 @@ struct Orphan {
     /// Since when both logs have had majorities, and since when nothing has slowed them down.
     servable_us: u64,
     unhindered_us: u64,
+    /// What has slowed them down last.
+    hindrance: Option<Cause>,
     /// How far the log had come by the first of these times.
     goal: Option<Dot>,
     bound_us: u64,
@@ -84,8 +88,8 @@ impl LockLifetimes {
         let costs = env.costs();
         let work_us = orphans.len() as u64 * (costs.input_us + costs.message_us);
         let bound_us = BOUND_US + HOPS * (hop_us + work_us);
-        let is_clear =
-            options.network.is_reliable() && are_faults_known(&truth.health.topology, hosts);
+        let is_lossy = !options.network.is_reliable();
+        let has_unseen_fault = !are_faults_known(&truth.health.topology, hosts);
         for holding @ (place, partition, intent) in orphans {
             let has_majorities = |layout: &Layout| {
                 let majority = |id| truth.health.topology.majority(hosts, layout, id, place);
@@ -101,10 +105,22 @@ impl LockLifetimes {
                 env.books.judge("SP7 a lock without an owner was timed");
                 let goal =
                     (0..hosts.len()).filter_map(|other| position(hosts, other, partition)).max();
-                Orphan { servable_us: now_us, unhindered_us: now_us, goal, bound_us }
+                Orphan {
+                    servable_us: now_us,
+                    unhindered_us: now_us,
+                    hindrance: None,
+                    goal,
+                    bound_us,
+                }
             });
-            if !is_clear || layout.is_changing() || position(hosts, place, partition) < orphan.goal
-            {
+            let hindrances = [
+                (is_lossy, "lost messages"),
+                (has_unseen_fault, "a fault that the nodes cannot see"),
+                (layout.is_changing(), "a ring change"),
+                (position(hosts, place, partition) < orphan.goal, "catching up"),
+            ];
+            if let Some((_, name)) = hindrances.into_iter().find(|(applies, _)| *applies) {
+                orphan.hindrance = Some(Cause::new(name, orphan.servable_us..=now_us).at(place));
                 orphan.unhindered_us = now_us;
             }
             let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
@@ -116,7 +132,7 @@ impl LockLifetimes {
                 return truth.violate(FREED, text);
             }
             if now_us > orphan.servable_us + orphan.bound_us {
-                env.books.judge("SP7 a lock stayed longer beside a slow log or a lagging replica");
+                env.books.excuse_keyless(HINDERED, orphan.hindrance);
             }
             self.orphans.insert(holding, orphan);
         }
