@@ -23,7 +23,7 @@ use crate::time::Mono;
 pub(crate) struct LogRequest {
     pub(crate) id: OperationId,
     pub(crate) partition: PartitionId,
-    pub(crate) job: Job,
+    pub(crate) job: Box<Job>,
     pub(crate) continuation: Continuation,
     pub(crate) began: Mono,
     pub(crate) deadline: Deadline,
@@ -77,7 +77,7 @@ pub(crate) struct LocalDelete {
 pub(crate) fn submit(
     cx: &mut Context<'_>,
     (partition, left_ms): (PartitionId, u32),
-    job: Job,
+    job: Box<Job>,
     continuation: Continuation,
 ) {
     let (began, deadline) = (cx.now.mono, Deadline::after(cx.now.mono, left_ms));
@@ -93,8 +93,8 @@ pub(crate) fn submit_keyed(
 ) -> Result<(), Fault> {
     let (left_ms, seen) =
         (request.left_ms, request.session.as_ref().map(|session| session.seen.clone()));
-    let (place, job) = build_job(cx, origin, request)?;
-    submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen });
+    let (partition, job) = build_job(cx, origin, request)?;
+    submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen });
     Ok(())
 }
 
@@ -104,11 +104,11 @@ pub(crate) fn submit_local_delete(
     delete: Box<LocalDelete>,
     left_ms: u32,
 ) -> Result<(), Fault> {
-    let (place, mut job) = build_job(cx, delete.routing.origin, (*delete.request).clone())?;
+    let (partition, mut job) = build_job(cx, delete.routing.origin, (*delete.request).clone())?;
     if let Task::Run(command) = job.task {
         job.task = Task::RunBefore(command, cx.timestamp().unix_ms() + u64::from(left_ms));
     }
-    submit(cx, (place.partition, left_ms), job, Continuation::AnswerOrDelete(delete));
+    submit(cx, (partition, left_ms), job, Continuation::AnswerOrDelete(delete));
     Ok(())
 }
 
@@ -120,11 +120,11 @@ pub(crate) fn submit_blocking(
     registration: Registration,
 ) -> Result<(), Fault> {
     let left_ms = request.left_ms;
-    let (place, mut job) = build_job(cx, origin, request)?;
+    let (partition, mut job) = build_job(cx, origin, request)?;
     if let Task::Run(command) = job.task {
         job.task = Task::RunOrRegister(command, Box::new(registration));
     }
-    submit(cx, (place.partition, left_ms), job, Continuation::Answer { origin, seen: None });
+    submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen: None });
     Ok(())
 }
 
@@ -137,7 +137,8 @@ pub(crate) fn submit_step(
     step: Step,
     copies: Copies,
 ) {
-    let job = Job { copies, ..Job::internal(Task::Step(Box::new(step)), 0) };
+    let mut job = Job::internal(Task::Step(Box::new(step)), 0);
+    job.copies = copies;
     submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen: None });
 }
 
@@ -169,7 +170,7 @@ pub(crate) fn build_job(
     cx: &mut Context<'_>,
     origin: Origin,
     request: Request,
-) -> Result<(KeyPlacement, Job), Fault> {
+) -> Result<(PartitionId, Box<Job>), Fault> {
     let layout = cx.view.upgraded_layout(Capability::Consensus, "a conditional write")?;
     if let Op::Conditional(command) = &request.op
         && let Command::SetCollection { kind, .. } = **command
@@ -229,7 +230,7 @@ pub(crate) fn build_job(
         has_session: request.session.is_some(),
         copies: copies_for(demand, copies),
     };
-    Ok((place, job))
+    Ok((place.partition, Box::new(job)))
 }
 
 /// The one partition in which all keys of an operation lie.

@@ -86,10 +86,13 @@ pub struct Envelope {
     pub(crate) body: Body,
 }
 
+// Messages are moved often, and a larger value is moved by a call to `memcpy`.
+const _: () = assert!(size_of::<Envelope>() <= 128);
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Body {
     /// Coordinator to replica: a request for the leader.
-    Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Job },
+    Submit { call: CallId, left_ms: u32, avoid: Vec<NodeId>, job: Box<Job> },
     /// The answer to a `Submit`.
     Done { call: CallId, result: Done },
     /// A pre-vote: would the receiver support an election? `position` is the sender's position in
@@ -102,7 +105,7 @@ pub(crate) enum Body {
     /// Paxos phase 1b. The promise of a replica that lost its record is not `is_trusted`.
     Promise { ballot: Ballot, vote: Option<Vote>, is_trusted: bool },
     /// Paxos phase 2a; also the commit notice, the heartbeat and the majority read.
-    Append(Append),
+    Append(Box<Append>),
     /// The answer to an `Append`.
     Progress(FollowerProgress),
     /// The answer to a `Prepare` or an `Append` whose ballot is too low.
@@ -114,7 +117,7 @@ pub(crate) enum Body {
     HandOff { ballot: Ballot, successor: NodeId },
     /// A `Progress` of a replica whose disk has only this many bytes of headroom. Sent from feature
     /// level 3 on.
-    ProgressWithHeadroom(FollowerProgress, usize),
+    ProgressWithHeadroom(Box<FollowerProgress>, usize),
     /// A leader asks a former replica for its ring epoch. Sent from feature level 3 on.
     AskRingEpoch,
     /// The answer to an `AskRingEpoch`.
@@ -122,7 +125,7 @@ pub(crate) enum Body {
     /// An `Append` of a round that was evaluated without a majority read. Its entry is accepted
     /// only if the receiver agrees with what was read. This variant and the following ones need
     /// feature level 4.
-    Offer(Append, Arc<Basis>),
+    Offer(Box<Append>, Arc<Basis>),
     /// Whether the receiver of an `Offer` agrees. A vote says so too, and is sent instead.
     Verdict { ballot: Ballot, serial: u64, agrees: bool },
     /// An entry is decided. There is no answer.
@@ -135,16 +138,16 @@ pub(crate) enum Body {
     Busy(Ballot),
     /// An `Append` or an `Offer` without the values that the receiver should have. This variant and
     /// the following ones need feature level 5.
-    Abridged(Box<Abridged>),
+    Abridged(Abridged),
     /// The receiver of an `Abridged` lacks one of those values.
     NeedsValues,
     /// A broadcast whose receiver first locks the keys of its read or basis, under the guard with
     /// this number (`consensus/leader/guard.rs`). It need not omit any value.
-    Guarded(u64, Box<Abridged>),
+    Guarded(u64, Abridged),
     /// A guarded round has written nothing. There is no answer.
     GuardEnded(GuardId),
     /// A `Submit` of a write whose earlier attempts have taken `waited_ms`.
-    Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Job },
+    Resubmit { call: CallId, left_ms: u32, waited_ms: u32, avoid: Vec<NodeId>, job: Box<Job> },
     /// A message about the owner of a lock. It concerns no log, and needs feature level 6.
     Owner(OwnerMessage),
 }
@@ -159,7 +162,7 @@ pub(crate) struct GuardId {
 /// A broadcast whose entry lacks some payloads (see `consensus/unchanged/`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Abridged {
-    pub(crate) append: Append,
+    pub(crate) append: Box<Append>,
     /// Set if the broadcast is an offer.
     pub(crate) basis: Option<Arc<Basis>>,
     pub(crate) omitted: Vec<OmittedValue>,
@@ -294,9 +297,9 @@ pub(crate) struct FollowerProgress {
     pub(crate) applied: u64,
     pub(crate) is_full: bool,
     /// Set if the replica lacks decided writes, so that the leader sends them.
-    pub(crate) clock: Option<PartitionClock>,
+    pub(crate) clock: Option<Box<PartitionClock>>,
     /// The answer to a read: one object for each key, without the values that the leader holds.
-    pub(crate) objects: Option<(u64, Vec<Object>)>,
+    pub(crate) objects: Option<Box<(u64, Vec<Object>)>>,
 }
 
 /// Whether a replica's answers count.
@@ -322,10 +325,9 @@ impl Ballot {
 }
 
 impl Envelope {
-    /// Allocates the box first, so that the compiler writes only the fields of this kind of body.
     #[inline]
     pub(crate) fn boxed(partition: PartitionId, body: Body) -> Box<Self> {
-        Box::write(Box::new_uninit(), Self { partition, body })
+        Box::new(Self { partition, body })
     }
 
     /// The shard that this message is for.
@@ -407,9 +409,16 @@ impl LogEntry {
 
 impl Job {
     /// A job that does not come from a client.
-    pub(crate) fn internal(task: Task, copies: u8) -> Self {
+    pub(crate) fn internal(task: Task, copies: u8) -> Box<Self> {
         let copies = Copies::Any(copies);
-        Self { task, id: None, is_retry: false, previous: false, has_session: false, copies }
+        Box::new(Self {
+            task,
+            id: None,
+            is_retry: false,
+            previous: false,
+            has_session: false,
+            copies,
+        })
     }
 
     /// Whether the job's id was made by a node, and so is not sent again after the request's

@@ -65,7 +65,7 @@ pub(crate) struct LogClient {
 struct Submission {
     id: OperationId,
     partition: PartitionId,
-    job: Job,
+    job: Box<Job>,
     continuation: Continuation,
     began: Mono,
     deadline: Deadline,
@@ -263,7 +263,8 @@ impl Submission {
     #[inline]
     fn message(&self, cx: &Context<'_>, node: NodeId, left_ms: u32) -> Body {
         let call = cx.operations.call(self.id, self.attempts.into());
-        let avoid = self.avoid.iter().copied().chain(self.referrer).collect();
+        let mut avoid = self.avoid.clone();
+        avoid.extend(self.referrer);
         let job = self.job_for(cx.view, node);
         if self.attempts > 0
             && job.task.is_write()
@@ -278,9 +279,9 @@ impl Submission {
     }
 
     /// The job as the next attempt sends it to a node.
-    fn job_for(&self, view: &ShardView, node: NodeId) -> Job {
-        let is_retry = self.job.is_retry || self.may_be_applied();
-        let mut job = Job { is_retry, ..self.job.clone() };
+    fn job_for(&self, view: &ShardView, node: NodeId) -> Box<Job> {
+        let mut job = self.job.clone();
+        job.is_retry |= self.may_be_applied();
         if job.task.has_script()
             && !self.sends_sources
             && !view.is_me(node)

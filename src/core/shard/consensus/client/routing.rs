@@ -65,10 +65,10 @@ pub(crate) fn begin(
         let continuation = Continuation::Resume(Plain { ticket, request, deadline, begin });
         submit(cx, (PartitionId(0), left_ms), Job::internal(Task::Barrier, 1), continuation);
     } else if path == Path::LogOrPlain {
-        let (place, job) = build_job(cx, origin, (*request).clone())?;
+        let (partition, job) = build_job(cx, origin, (*request).clone())?;
         let continuation =
             Continuation::AnswerOrFallBack(Plain { ticket, request, deadline, begin });
-        submit(cx, (place.partition, left_ms.div_ceil(2)), job, continuation);
+        submit(cx, (partition, left_ms.div_ceil(2)), job, continuation);
     } else {
         submit_keyed(cx, origin, *request)?;
     }

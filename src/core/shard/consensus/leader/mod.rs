@@ -179,7 +179,7 @@ impl Leader {
             && progress.status == VoterStatus::Voter
             && let Some(objects) = progress.objects
         {
-            read.on_answer(from, objects, progress.applied);
+            read.on_answer(from, *objects, progress.applied);
         }
         if let Some(clock) = progress.clock.filter(|_| from != env.me) {
             env.anti_entropy.push_missing(env.cx, (env.partition, from), &clock);

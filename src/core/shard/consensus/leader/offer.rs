@@ -81,12 +81,12 @@ impl Offer {
     }
 
     /// Sends a broadcast with the basis. The leader's own replica is not asked to vote yet.
-    pub(super) fn send(&self, env: &mut Env<'_, '_>, node: NodeId, append: Append) {
+    pub(super) fn send(&self, env: &mut Env<'_, '_>, node: NodeId, append: Box<Append>) {
         if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) {
             let basis = Arc::clone(&self.basis);
             if let Some(id) = self.guard {
                 let abridged = Abridged { append, basis: Some(basis), omitted: Vec::new() };
-                env.send_after(self.depends_on, node, Body::Guarded(id.number, Box::new(abridged)));
+                env.send_after(self.depends_on, node, Body::Guarded(id.number, abridged));
             } else {
                 env.send_after(self.depends_on, node, Body::Offer(append, basis));
             }
@@ -104,7 +104,7 @@ impl Offer {
         &self,
         env: &mut Env<'_, '_>,
         node: NodeId,
-        append: Append,
+        append: Box<Append>,
         entry: &AbridgedEntry,
     ) {
         let abridged = entry.message(append, Some(Arc::clone(&self.basis)));

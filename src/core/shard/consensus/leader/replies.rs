@@ -103,7 +103,7 @@ impl Replies {
             self.0.extract_if(.., |round| round.is_offered).flat_map(|round| round.pending);
         pending
             .filter_map(|reply| {
-                Some(Waiter { was_withdrawn: true, ..Waiter::new(reply.caller, *reply.job?) })
+                Some(Waiter { was_withdrawn: true, ..Waiter::new(reply.caller, reply.job?) })
             })
             .collect()
     }
@@ -228,9 +228,9 @@ impl Replies {
 
 impl PendingReply {
     pub(super) fn new(waiter: &Waiter, reply: Reply, key_events: Vec<KeyEvent>) -> Self {
-        let Waiter { caller, job: Job { copies, has_session, .. }, .. } = *waiter;
+        let Job { copies, has_session, .. } = *waiter.job;
         Self {
-            caller,
+            caller: waiter.caller,
             reply: Box::new(reply),
             copies,
             has_session,
@@ -257,7 +257,7 @@ impl PendingReply {
 
 pub(super) fn take_rechecks(pending: &mut Vec<PendingReply>) -> Vec<Waiter> {
     let prepares = pending.extract_if(.., |reply| reply.needs_recheck);
-    prepares.filter_map(|reply| Some(Waiter::new(reply.caller, *reply.job?))).collect()
+    prepares.filter_map(|reply| Some(Waiter::new(reply.caller, reply.job?))).collect()
 }
 
 /// Records in the reply to a write how many replicas have acknowledged the write.

@@ -35,7 +35,7 @@ const CATCH_UP_MS: u64 = 40;
 #[derive(Debug, Default)]
 pub(crate) struct Follower {
     /// The newest `Append`, without its entry and its read.
-    latest: Option<(NodeId, Append)>,
+    latest: Option<(NodeId, Box<Append>)>,
     /// The newest entry that was proposed, while it is neither accepted nor applied.
     offered: Option<Vote>,
     /// The check of an offer, while it is under way or if it has failed.
@@ -83,7 +83,7 @@ impl Follower {
     }
 
     pub(crate) fn latest(&self) -> Option<&Append> {
-        self.latest.as_ref().map(|(_, append)| append)
+        self.latest.as_ref().map(|(_, append)| &**append)
     }
 
     /// Takes in an `Append` whose ballot is not below the promise.
@@ -92,7 +92,7 @@ impl Follower {
         env: &mut Env<'_, '_>,
         acceptor: &mut Acceptor,
         from: NodeId,
-        (mut append, basis): (Append, Option<Arc<Basis>>),
+        (mut append, basis): (Box<Append>, Option<Arc<Basis>>),
     ) {
         // A full replica refuses anti-entropy, so only its own vote can bring it those values.
         let is_decided = append.phase == Phase::Decided
@@ -324,15 +324,15 @@ impl Follower {
             accepted: vote.map(|(_, entry)| entry.head.id.index),
             applied: safely_applied(env, latest.head.last.actor),
             is_full: env.is_full(),
-            clock: is_behind.then(|| env.owned().clock().clone()),
-            objects,
+            clock: is_behind.then(|| Box::new(env.owned().clock().clone())),
+            objects: objects.map(Box::new),
         };
         let body = match reported_headroom(env) {
             Some(headroom) => {
                 let unapplied =
                     acceptor.vote().filter(|(_, entry)| !env.has_applied(entry.head.last));
                 let promised = unapplied.map_or(0, |(_, entry)| entry.bytes());
-                Body::ProgressWithHeadroom(progress, headroom.saturating_sub(promised))
+                Body::ProgressWithHeadroom(Box::new(progress), headroom.saturating_sub(promised))
             }
             None => Body::Progress(progress),
         };

@@ -456,8 +456,8 @@ impl Replica {
             }
             Body::Append(append) => self.on_append(env, from, append, None),
             Body::Offer(append, basis) => self.on_append(env, from, append, Some(basis)),
-            Body::Abridged(abridged) => self.on_abridged(env, from, *abridged, None),
-            Body::Guarded(number, abridged) => self.on_abridged(env, from, *abridged, Some(number)),
+            Body::Abridged(abridged) => self.on_abridged(env, from, abridged, None),
+            Body::Guarded(number, abridged) => self.on_abridged(env, from, abridged, Some(number)),
             Body::GuardEnded(id) => env.end_guard(id),
             Body::NeedsValues => {
                 if let Some(leader) = leader {
@@ -477,7 +477,7 @@ impl Replica {
             }
             Body::ProgressWithHeadroom(progress, headroom) => {
                 if let Some(leader) = leader {
-                    leader.on_progress(env, from, progress, Some(headroom));
+                    leader.on_progress(env, from, *progress, Some(headroom));
                 }
             }
             Body::Outbid { by } if by > self.highest => {
@@ -587,7 +587,7 @@ impl Replica {
         &mut self,
         env: &mut Env<'_, '_>,
         from: NodeId,
-        mut append: Append,
+        mut append: Box<Append>,
         basis: Option<Arc<Basis>>,
     ) {
         if let Some(open) = env.open_rounds() {

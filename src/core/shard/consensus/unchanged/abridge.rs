@@ -70,8 +70,8 @@ impl AbridgedEntry {
     }
 
     /// The abridged message that replaces a broadcast of this entry. An offer has a `basis`.
-    pub(crate) fn message(&self, append: Append, basis: Option<Arc<Basis>>) -> Box<Abridged> {
-        let append = Append { entry: Some(Arc::clone(&self.entry)), ..append };
-        Box::new(Abridged { append, basis, omitted: self.omitted.clone() })
+    pub(crate) fn message(&self, mut append: Box<Append>, basis: Option<Arc<Basis>>) -> Abridged {
+        append.entry = Some(Arc::clone(&self.entry));
+        Abridged { append, basis, omitted: self.omitted.clone() }
     }
 }

@@ -41,8 +41,8 @@ pub(crate) fn is_awaiting_disk(
 /// entry, and returns the broadcast without an entry.
 pub(crate) fn unpack(
     env: &mut Env<'_, '_>,
-    Abridged { append, basis, omitted }: Abridged,
-) -> (Append, Option<Arc<Basis>>) {
+    Abridged { mut append, basis, omitted }: Abridged,
+) -> (Box<Append>, Option<Arc<Basis>>) {
     let mut is_complete = omitted.is_empty();
     if planted(ExtraBug::VoteWithoutValue) {
         is_complete = true;
@@ -53,7 +53,8 @@ pub(crate) fn unpack(
     }
     sometimes!("a replica lacked a value that a log entry had omitted");
     env.send(append.ballot.node, Body::NeedsValues);
-    (Append { entry: None, ..append }, None)
+    append.entry = None;
+    (append, None)
 }
 
 /// Returns `false` while the value's record is on the disk, and `None` if the value is not here.

@@ -328,6 +328,16 @@ impl<A: Array<Item: Field>> Field for SmallVec<A> {
     }
 }
 
+impl<T: Field> Field for Box<T> {
+    fn put(&self, out: &mut Encoder) {
+        T::put(self, out);
+    }
+
+    fn take(input: &mut Decoder<'_>) -> Self {
+        Self::new(input.take())
+    }
+}
+
 impl<T: Field> Field for Arc<T> {
     fn put(&self, out: &mut Encoder) {
         T::put(self, out);

@@ -35,7 +35,10 @@ const ITEM_BYTES: usize = 128;
 
 /// The space to reserve for a message. Replies and rare messages may be much longer.
 pub(super) fn estimated_bytes(envelope: &Envelope) -> usize {
-    let payload = if let Body::Append(append) | Body::Offer(append, _) = &envelope.body {
+    let payload = if let Body::Append(append)
+    | Body::Offer(append, _)
+    | Body::Guarded(_, Abridged { append, .. }) = &envelope.body
+    {
         append.entry.as_ref().map(|entry| entry.bytes() + ITEM_BYTES * entry.items.len())
     } else if let Body::Submit { job, .. } | Body::Resubmit { job, .. } = &envelope.body {
         job.task.command().map(Command::bytes)
@@ -50,7 +53,7 @@ pub(super) fn put(envelope: &Envelope, out: &mut Encoder) {
     out.put(&envelope.partition);
     match &envelope.body {
         Body::Submit { call, left_ms, avoid, job } => {
-            let Job { task, id, is_retry, previous, has_session, copies } = job;
+            let Job { task, id, is_retry, previous, has_session, copies } = &**job;
             out.put(&SUBMIT).put(call).put(left_ms).put(avoid);
             put_task(task, out);
             out.put(id).put(is_retry).put(previous).put(has_session).put(&u8::from(*copies));
@@ -96,18 +99,17 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
     let done = |call, reply| {
         Envelope::boxed(partition, Body::Done { call, result: Done::Reply(Box::new(reply)) })
     };
-    // Each kind is boxed by itself, which copies only its own fields.
     Some(match kind {
         SUBMIT => {
             let (call, left_ms, avoid) = (input.take(), input.take(), input.take());
-            let job = Job {
+            let job = Box::new(Job {
                 task: take_task(input)?,
                 id: input.take(),
                 is_retry: input.take(),
                 previous: input.take(),
                 has_session: input.take(),
                 copies: input.take::<u8>().into(),
-            };
+            });
             Envelope::boxed(partition, Body::Submit { call, left_ms, avoid, job })
         }
         WRITTEN => done(input.take(), Reply::Written(input.take())),
@@ -127,7 +129,7 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
                     append: take_append(input),
                     omitted: Vec::new(),
                 };
-                Envelope::boxed(partition, Body::Guarded(number, Box::new(it)))
+                Envelope::boxed(partition, Body::Guarded(number, it))
             })
         }
         VOTE => {
@@ -203,9 +205,9 @@ fn put_append(append: &Append, basis: Option<&Basis>, out: &mut Encoder) {
     });
 }
 
-fn take_append(input: &mut Decoder<'_>) -> Append {
+fn take_append(input: &mut Decoder<'_>) -> Box<Append> {
     let head = input.take();
-    Append {
+    Box::new(Append {
         head,
         ballot: input.take(),
         serial: input.take(),
@@ -218,7 +220,7 @@ fn take_append(input: &mut Decoder<'_>) -> Append {
         is_handed_over: input.take(),
         read: input.take(),
         lags: None,
-    }
+    })
 }
 
 /// Encodes each structure as its fields, in the given order.

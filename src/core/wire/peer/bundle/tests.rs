@@ -17,7 +17,7 @@ use crate::time::Hlc;
 
 const PEER: NodeId = NodeId([1; 16]);
 
-fn transaction(watched: Dot) -> Job {
+fn transaction(watched: Dot) -> Box<Job> {
     let statement = Statement::new(["EVALSHA", "digest", "0"].into_iter());
     let transaction = Transaction {
         bucket: PlacedBucket::default(),
@@ -52,7 +52,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
     let basis = Arc::new(Basis { serial: 1, keys: vec![KeyBasis::new(&key, &object)] });
     let item =
         ReplicaItem { dots: vec![last], ..ReplicaItem::of_state(key.clone(), object.clone()) };
-    let append = Append {
+    let append = Box::new(Append {
         ballot,
         serial: 10,
         head,
@@ -63,7 +63,7 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         is_handed_over: false,
         read: Some((11, Arc::new(vec![(key.clone(), vec![last])]))),
         lags: None,
-    };
+    });
     let progress = FollowerProgress {
         ballot,
         serial: 12,
@@ -72,10 +72,10 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         applied: 13,
         is_full: true,
         clock: None,
-        objects: Some((14, vec![object])),
+        objects: Some(Box::new((14, vec![object]))),
     };
     let job = Job::internal(Task::Run(Command::Get { key }), 2);
-    let job = Job { id: Some(RequestId(15)), previous: true, ..job };
+    let job = Box::new(Job { id: Some(RequestId(15)), previous: true, ..*job });
     let result = Evaluated::of(Value::bulk(value));
     let reply = Evaluated { events: vec![(PartitionId(1), last)], ..result }.into_reply();
     let done = |reply| Body::Done { call, result: Done::Reply(Box::new(reply)) };
@@ -85,10 +85,10 @@ fn samples(number: u64, value: &Bytes) -> Vec<Message> {
         Body::Submit { call, left_ms: 1, avoid: Vec::new(), job: transaction(last) },
         Body::Resubmit { call, left_ms: 1, waited_ms: 2, avoid: vec![PEER], job: job.clone() },
         Body::Submit { call, left_ms: 2_000, avoid: vec![PEER], job },
-        Body::Append(Append { lags: Some(Vec::new()), ..append.clone() }),
-        Body::Append(Append { entry: None, phase: Phase::Decided, ..append.clone() }),
+        Body::Append(Append { lags: Some(Vec::new()), ..*append.clone() }.into()),
+        Body::Append(Append { entry: None, phase: Phase::Decided, ..*append.clone() }.into()),
         Body::Offer(append, basis),
-        Body::Guarded(number, Box::new(guarded)),
+        Body::Guarded(number, guarded),
         Body::Progress(FollowerProgress { status: VoterStatus::NotReady, ..progress.clone() }),
         Body::Progress(progress),
         Body::Decided(id),

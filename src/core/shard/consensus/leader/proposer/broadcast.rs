@@ -193,7 +193,7 @@ impl Broadcaster {
         let must_accept = term.must_accept(env, entry);
         for node in env.quorums.members() {
             if env.cx.view.reaches(node) && term.member(node).skipped != self.serial {
-                let mut append = Append {
+                let mut append = Box::new(Append {
                     ballot: term.ballot,
                     serial: self.serial,
                     head: entry.head,
@@ -204,7 +204,7 @@ impl Broadcaster {
                     is_handed_over: term.is_handed_over,
                     read: None,
                     lags: is_heartbeat.then(|| term.lags(env, self.lag_base)),
-                };
+                });
                 if !term.tickets.is_empty() {
                     append.readmitted.extend(term.tickets.values());
                 }
@@ -231,7 +231,7 @@ impl Broadcaster {
                             && append.read.is_some() =>
                     {
                         let abridged = Abridged { append, basis: None, omitted: Vec::new() };
-                        env.send(node, Body::Guarded(id.number, Box::new(abridged)));
+                        env.send(node, Body::Guarded(id.number, abridged));
                     }
                     (None, None) => env.send(node, Body::Append(append)),
                 }

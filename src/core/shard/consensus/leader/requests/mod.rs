@@ -64,7 +64,7 @@ pub(crate) struct Caller {
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) caller: Caller,
-    pub(crate) job: Job,
+    pub(crate) job: Box<Job>,
     /// Set once a transaction has run and missed keys.
     pub(crate) environment: Option<Environment>,
     pub(super) pages: ColdPages,
@@ -245,7 +245,7 @@ impl Caller {
 }
 
 impl Waiter {
-    pub(crate) fn new(caller: Caller, mut job: Job) -> Self {
+    pub(crate) fn new(caller: Caller, mut job: Box<Job>) -> Self {
         job.task.find_group();
         Self {
             caller,

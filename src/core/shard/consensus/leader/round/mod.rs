@@ -147,7 +147,8 @@ impl RoundState {
 
 impl Round {
     fn new(env: &Env<'_, '_>, waiters: Vec<Waiter>) -> Box<Self> {
-        let needs_values = |Waiter { job: Job { task, previous, .. }, .. }: &Waiter| {
+        let needs_values = |waiter: &Waiter| {
+            let Job { task, previous, .. } = &*waiter.job;
             // What a majority lacks may have to be written back, values included.
             let wants_values = task.command().is_some_and(|command| {
                 commands::needs_values(command, *previous)
@@ -223,8 +224,8 @@ impl Round {
                     let step = waiter.job.task.step();
                     let needs_recheck =
                         step.is_some_and(|step| requests.intents.needs_recheck(env, step));
-                    let job = (needs_recheck || matches!(check, Check::Offer))
-                        .then(|| Box::new(waiter.job));
+                    let job =
+                        (needs_recheck || matches!(check, Check::Offer)).then_some(waiter.job);
                     pending.push(PendingReply { job, needs_recheck, ..reply });
                 }
                 Err(fault) => caller.answer(env, Done::Refused(fault)),
