@@ -65,16 +65,19 @@ impl PartitionClock {
     }
 
     /// Whether `dot` is known.
+    #[inline]
     pub fn contains(&self, dot: Dot) -> bool {
         self.reach(dot.actor).is_some_and(|reach| reach.contains(dot.seq))
     }
 
     /// The number up to which every event of `actor` is known; 0 if none is.
+    #[inline]
     pub fn base_of(&self, actor: Actor) -> u64 {
         self.reach(actor).map_or(0, |reach| reach.base)
     }
 
     /// The highest known event of `actor`, regardless of gaps below it.
+    #[inline]
     pub(crate) fn highest_of(&self, actor: Actor) -> u64 {
         self.reach(actor).map_or(0, Reach::highest)
     }
@@ -316,7 +319,17 @@ impl PartitionClock {
         })
     }
 
+    #[inline]
     fn reach(&self, actor: Actor) -> Option<&Reach> {
+        // The actor of a log sorts first, and is looked up many times for each entry.
+        match self.0.first() {
+            Some((first, reach)) if *first == actor => Some(reach),
+            Some(_) | None => self.search(actor),
+        }
+    }
+
+    #[inline(never)]
+    fn search(&self, actor: Actor) -> Option<&Reach> {
         self.0.get(self.index_of(actor).ok()?).map(|entry| &entry.1)
     }
 
@@ -333,6 +346,7 @@ impl PartitionClock {
 }
 
 impl Reach {
+    #[inline]
     fn contains(&self, seq: u64) -> bool {
         seq <= self.base || self.above_in(seq / 64) & (1 << (seq % 64)) != 0
     }

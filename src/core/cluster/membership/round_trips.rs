@@ -47,6 +47,12 @@ impl RoundTrips {
         self.get(node).map_or(0, with_jitter)
     }
 
+    /// Whether no node needs an allowance.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// The allowance of the farthest of these nodes.
     pub(crate) fn farthest_ms(&self, nodes: impl IntoIterator<Item = NodeId>) -> u64 {
         if self.0.is_empty() {

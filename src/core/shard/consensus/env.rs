@@ -37,6 +37,8 @@ pub(super) struct Env<'a, 'b> {
     pub(super) other_recent_bytes: usize,
     pub(super) page_bytes: usize,
     pub(super) partition: PartitionId,
+    /// The partition's index among those of the shard.
+    pub(super) index: usize,
     pub(super) quorums: Quorums<'b>,
     pub(super) me: NodeId,
     /// Set when something waits for a record from the disk, or for a locked key.
@@ -61,12 +63,15 @@ impl Env<'_, '_> {
 
     /// The time to allow for a round trip to the farthest replica, in milliseconds; 0 within one
     /// site.
+    #[inline]
     pub(super) fn round_trip_ms(&self) -> u64 {
-        self.cx.latency.round_trips.farthest_ms(self.quorums.members())
+        let round_trips = &self.cx.latency.round_trips;
+        if round_trips.is_empty() { 0 } else { round_trips.farthest_ms(self.quorums.members()) }
     }
 
+    #[inline]
     pub(super) fn owned(&self) -> &Partition {
-        self.cx.partitions.owned(self.partition).expect("a log runs at a replica")
+        self.cx.partitions.at(self.index).expect("a log runs at a replica")
     }
 
     pub(super) fn has_snapshots(&self) -> bool {
@@ -79,6 +84,7 @@ impl Env<'_, '_> {
 
     /// Whether each value from the consensus log records the id of the round that wrote it, so that
     /// a write outside the log can supersede an undecided round (`causality/rounds.rs`).
+    #[inline]
     pub(super) fn names_rounds(&self) -> bool {
         !self.quorums.has_primary && self.cx.view.supports(Capability::NamedRounds)
     }
@@ -89,6 +95,7 @@ impl Env<'_, '_> {
     }
 
     /// Where this replica notes the rounds that it hears of, if they have names.
+    #[inline]
     pub(super) fn open_rounds(&mut self) -> Option<&mut Partition> {
         if !self.names_rounds() {
             return None;

@@ -408,6 +408,7 @@ impl Consensus {
         };
         self.client.collector.on_news();
         let mut env = Env {
+            index: cx.partitions.index(partition),
             cx,
             anti_entropy,
             client: &mut self.client,

@@ -66,7 +66,7 @@ impl<'a> Quorums<'a> {
     #[inline]
     pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
         let layout = view.layout()?;
-        let other = layout.joint_replica_set(partition);
+        let other = layout.stage().and_then(|_| other_set(layout, partition));
         Some(Self {
             layout,
             partition,
@@ -100,8 +100,11 @@ impl<'a> Quorums<'a> {
 
     /// Every replica, each once.
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> + use<'a> {
-        let (current, target) = (self.current, self.target.unwrap_or_default());
-        current.iter().chain(target.iter().filter(move |node| !current.contains(node))).copied()
+        let current = self.current;
+        let (mut old, mut new) = (current.iter(), self.target.unwrap_or_default().iter());
+        std::iter::from_fn(move || {
+            old.next().or_else(|| new.find(|node| !current.contains(node))).copied()
+        })
     }
 
     /// The members of the target set that are not in the current one.
@@ -190,6 +193,12 @@ impl<'a> Quorums<'a> {
             Quorum::majority(target).is_met(&holds) && Quorum::each(view, target).is_met(&holds)
         })
     }
+}
+
+#[cold]
+#[inline(never)]
+fn other_set(layout: &Layout, partition: PartitionId) -> Option<&[NodeId]> {
+    layout.joint_replica_set(partition)
 }
 
 /// The quorum by site that a request from `caller` needs, if any.

@@ -92,6 +92,7 @@ impl Consensus {
         let (quorums, me) = (log_quorums(cx, partition)?, waiter.caller.node);
         self.client.collector.on_news();
         let mut env = Env {
+            index: cx.partitions.index(partition),
             cx,
             anti_entropy,
             client: &mut self.client,

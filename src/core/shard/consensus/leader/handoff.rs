@@ -113,8 +113,8 @@ fn successor(
 ) -> Option<NodeId> {
     let (term, own) = (&proposer.term, proposer.term.member(env.me));
     let has_room =
-        |member: Member| member.answered > 0 && member.heard.is_some() && !member.is_full;
-    let is_better = |node, member: Member| match unfit {
+        |member: &Member| member.answered > 0 && member.heard.is_some() && !member.is_full;
+    let is_better = |node, member: &Member| match unfit {
         Unfit::Stopping => true,
         Unfit::Full => has_room(member),
         Unfit::Stalled(since) => {

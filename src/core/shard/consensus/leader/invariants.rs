@@ -85,7 +85,7 @@ impl LeaderCheck {
                 &new,
             );
             // The leader's vote for an offer completes a majority, and applies the entry at once.
-            let is_applied = replica.follower.learned() == Some(entry.head);
+            let is_applied = replica.follower.has_learned(&entry.head);
             findings.require(
                 !is_applied || has_voted && has_other_vote(leader, entry, around),
                 "IN1 a leader applies only decided entries",

@@ -78,8 +78,15 @@ impl Follower {
     }
 
     /// The newest entry that this replica has learned to be decided.
-    pub(crate) fn learned(&self) -> Option<Head> {
-        self.learned
+    pub(crate) fn learned(&self) -> Option<&Head> {
+        self.learned.as_ref()
+    }
+
+    /// Whether this is the newest entry that is known to be decided.
+    #[inline]
+    pub(crate) fn has_learned(&self, head: &Head) -> bool {
+        // The index tells most entries apart, and is quicker to compare than their ballots.
+        self.learned().is_some_and(|learned| learned.id.index == head.id.index && learned == head)
     }
 
     pub(crate) fn latest(&self) -> Option<&Append> {
@@ -159,7 +166,8 @@ impl Follower {
     /// Queues an entry that is known to be decided.
     pub(crate) fn learn(&mut self, entry: Arc<LogEntry>, now: Mono) {
         self.recent.learn(&entry, now);
-        if self.learned.replace(entry.head) != Some(entry.head) {
+        if !self.has_learned(&entry.head) {
+            self.learned = Some(entry.head);
             if self.decided.len() == DECIDED_MAX {
                 self.decided.pop_front();
             }
@@ -168,7 +176,7 @@ impl Follower {
     }
 
     fn learn_by_id(&mut self, env: &Env<'_, '_>, acceptor: &Acceptor, id: EntryId) {
-        if self.learned.is_some_and(|head| head.id == id && env.has_applied(head.last)) {
+        if self.learned().is_some_and(|head| head.id == id && env.has_applied(head.last)) {
             return;
         }
         let is_named = |(_, entry): &&Vote| entry.head.id == id;

@@ -80,7 +80,7 @@ pub(crate) fn settle(
 /// What a replica with this record cannot vouch for.
 pub(super) fn doubt(acceptor: &Acceptor, follower: &Follower) -> Doubt {
     let is_open = |vote: &&Vote| {
-        let is_learned = follower.learned() == Some(vote.1.head);
+        let is_learned = follower.has_learned(&vote.1.head);
         !vote.1.items.is_empty()
             && (follower.is_applying() || !is_learned && !is_superseded(vote, follower))
     };

@@ -658,11 +658,11 @@ impl Replica {
     /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
     fn act_as_secondary(&mut self, env: &mut Env<'_, '_>) -> Option<Box<Leader>> {
         let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
-        if let Some(head) = decided.map(|latest| latest.head).or(self.follower.learned())
+        if let Some(head) = decided.map(|latest| &latest.head).or(self.follower.learned())
             && env.owned().may(Duty::Vote)
             && env.has_applied(head.last)
         {
-            self.results.load(env, &head);
+            self.results.load(env, head);
         }
         let (position, is_first) = (self.position(env), self.highest == Ballot::default());
         (self.may_lead(env) && self.election.is_won(env, position, is_first)).then(|| {

@@ -334,7 +334,15 @@ impl Partitions {
         mem::take(&mut self.batch_logs)
     }
 
-    fn index(&self, id: PartitionId) -> usize {
+    /// The partition at an [index](Self::index).
+    #[inline]
+    pub(crate) fn at(&self, index: usize) -> Option<&Partition> {
+        self.by_index.get(index)?.as_ref()
+    }
+
+    /// Where a partition is, if it is owned here.
+    #[inline]
+    pub(crate) fn index(&self, id: PartitionId) -> usize {
         usize::from(id.0 / self.shards)
     }
 }

@@ -203,7 +203,7 @@ impl Proposer {
             return None;
         }
         // The leader's deciding vote has applied the entry already.
-        if replica.follower.is_applying() || replica.follower.learned() != Some(entry.head) {
+        if replica.follower.is_applying() || !replica.follower.has_learned(&entry.head) {
             apply(env, replica, Arc::clone(entry));
         }
         self.broadcaster.abridged = None;

@@ -32,7 +32,7 @@ pub(crate) struct Term {
 }
 
 /// What the leader knows of one replica.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) status: VoterStatus,
     /// The last broadcast that the replica answered, and the last that it answered as a voter.
@@ -55,6 +55,21 @@ pub(crate) struct Member {
 }
 
 impl Member {
+    const UNHEARD: Self = Self {
+        status: VoterStatus::NotReady,
+        answered: 0,
+        confirmed: 0,
+        accepted: None,
+        applied: 0,
+        is_full: false,
+        headroom: None,
+        heard: None,
+        skipped: 0,
+        asked: 0,
+        payload: None,
+        needs_values_until: Mono(0),
+    };
+
     pub(crate) fn has_accepted(&self, entry: &LogEntry) -> bool {
         self.accepted >= Some(entry.head.id.index)
     }
@@ -104,16 +119,16 @@ impl Term {
     }
 
     #[inline]
-    pub(crate) fn member(&self, node: NodeId) -> Member {
+    pub(crate) fn member(&self, node: NodeId) -> &Member {
         self.members
             .iter()
             .find(|(id, _)| *id == node)
-            .map_or_else(Member::default, |(_, member)| *member)
+            .map_or(&Member::UNHEARD, |(_, member)| member)
     }
 
     pub(super) fn member_mut(&mut self, node: NodeId) -> &mut Member {
         let place = self.members.iter().position(|(id, _)| *id == node).unwrap_or_else(|| {
-            self.members.push((node, Member::default()));
+            self.members.push((node, Member::UNHEARD));
             self.members.len() - 1
         });
         &mut self.members[place].1
@@ -124,7 +139,7 @@ impl Term {
     }
 
     /// Whether the replicas for which `holds` is true are a quorum of this ballot.
-    pub(crate) fn has_quorum(&self, env: &Env<'_, '_>, holds: impl Fn(Member) -> bool) -> bool {
+    pub(crate) fn has_quorum(&self, env: &Env<'_, '_>, holds: impl Fn(&Member) -> bool) -> bool {
         env.quorums.is_quorum(self.ballot, |node| holds(self.member(node)))
     }
 
@@ -132,7 +147,7 @@ impl Term {
     pub(super) fn has_lost_contact(&self, env: &Env<'_, '_>) -> bool {
         let silence_ms = PRIMARY_SILENCE_MS + 2 * env.round_trip_ms();
         let is_recent =
-            |member: Member| env.now().ms_since(member.heard.unwrap_or(self.since)) < silence_ms;
+            |member: &Member| env.now().ms_since(member.heard.unwrap_or(self.since)) < silence_ms;
         if planted(ExtraBug::LogLeaderNeverYields) {
             return !self.has_quorum(env, is_recent);
         }
