@@ -393,17 +393,8 @@ impl Consensus {
         let Some(log) = self.logs.get_mut(partition) else { return Vec::new() };
         self.result_bytes -= log.result_bytes();
         self.recent_bytes -= log.recent_bytes();
-        let Some((quorums, me)) = log_quorums(cx, partition).zip(cx.view.me()) else {
-            for (caller, result) in self.logs.remove(partition).expect("it was just found").close()
-            {
-                let body = Body::Done { call: caller.call, result };
-                send_to_log(cx, caller.node, Envelope { partition, body });
-            }
-            if let Some(owned) = cx.partitions.owned_mut(partition) {
-                owned.doubt = Doubt::default();
-            }
-            self.page_cache.forget(partition);
-            self.publish_replication(None);
+        let (Some(quorums), Some(me)) = (log_quorums(cx, partition), cx.view.me()) else {
+            self.close(cx, partition);
             return Vec::new();
         };
         self.client.collector.on_news();
@@ -447,6 +438,20 @@ impl Consensus {
             self.publish_replication(replication);
         }
         released.unwrap_or_default()
+    }
+
+    /// Ends the log of a partition of which this shard is no longer a replica.
+    #[cold]
+    fn close(&mut self, cx: &mut Context<'_>, partition: PartitionId) {
+        for (caller, result) in self.logs.remove(partition).expect("it was just found").close() {
+            let body = Body::Done { call: caller.call, result };
+            send_to_log(cx, caller.node, Envelope { partition, body });
+        }
+        if let Some(owned) = cx.partitions.owned_mut(partition) {
+            owned.doubt = Doubt::default();
+        }
+        self.page_cache.forget(partition);
+        self.publish_replication(None);
     }
 
     fn publish_replication(&mut self, replication: Option<Replication>) {

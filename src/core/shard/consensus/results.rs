@@ -300,12 +300,15 @@ impl<'a> RoundResults<'a> {
 
     fn stored_reply(&self, job: &Job) -> Option<Reply> {
         let (id, command) = (job.id?, job.task.command()?);
-        let own = result_key(id, command).1;
         for (token, other) in self.cache.of_id(&self.fresh, id) {
             let is_same = match other.kind {
                 Kind::Fenced if command.keys().any(|key| key.token == token) => true,
                 Kind::Fenced => continue,
-                Kind::Delete if token != own && kind(command) == Kind::Delete => continue,
+                Kind::Delete
+                    if kind(command) == Kind::Delete && token != result_key(id, command).1 =>
+                {
+                    continue;
+                }
                 Kind::Single | Kind::Delete | Kind::Batch | Kind::Spanning => {
                     other.fingerprint == fingerprint(command)
                 }

@@ -19,6 +19,13 @@ impl Env<'_, '_> {
     /// `decided`.
     #[inline]
     pub(crate) fn check_trees(&mut self, decided: Dot) {
+        if !matches!(self.owned().undo.state, State::Whole) {
+            self.check_torn_trees(decided);
+        }
+    }
+
+    #[cold]
+    fn check_torn_trees(&mut self, decided: Dot) {
         let newest = match self.owned().undo.state {
             State::Whole | State::Unread(_) => return,
             State::Torn(span) => span.newest,

@@ -80,7 +80,16 @@ impl Offer {
         self.depends_on > env.cx.loopback.durable()
     }
 
-    /// Sends a broadcast with the basis. The leader's own replica is not asked to vote yet.
+    /// Whether a broadcast with the entry goes to this node. The leader's own replica is not asked
+    /// to vote yet.
+    pub(super) fn is_for(env: &Env<'_, '_>, node: NodeId) -> bool {
+        if planted(ExtraBug::LeaderVotesFirst) {
+            return true;
+        }
+        node != env.me
+    }
+
+    /// Sends a broadcast with the basis.
     pub(super) fn send(&self, env: &mut Env<'_, '_>, node: NodeId, append: Box<Append>) {
         if node != env.me && (append.entry.is_some() || append.phase == Phase::Decided) {
             let basis = Arc::clone(&self.basis);
@@ -90,12 +99,7 @@ impl Offer {
             } else {
                 env.send_after(self.depends_on, node, Body::Offer(append, basis));
             }
-            return;
-        }
-        if planted(ExtraBug::LeaderVotesFirst) {
-            return env.send(node, Body::Append(append));
-        }
-        if append.entry.is_none() {
+        } else {
             env.send(node, Body::Append(append));
         }
     }
@@ -129,10 +133,9 @@ impl Offer {
         proposer: &Proposer,
         is_awaited: bool,
     ) -> Option<bool> {
-        let has_voted =
-            |node, entry| node != env.me && proposer.term.member(node).has_accepted(entry);
+        let is_other = |node| node != env.me && env.quorums.current.contains(&node);
         match (proposer.entry_in(Phase::Proposed), self.verdict) {
-            (Some(entry), _) if env.quorums.count(|node| has_voted(node, entry)) > 0 => Some(true),
+            (Some(entry), _) if proposer.term.voters_for(entry).any(is_other) => Some(true),
             // An entry needs a vote, which a verdict does not replace.
             (Some(_), Some(true)) => None,
             // The requests have timed out, perhaps because no replica can check one of their keys.

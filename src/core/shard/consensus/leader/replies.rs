@@ -176,8 +176,10 @@ impl Replies {
                 continue;
             }
             let has_applied = |node| term.member(node).applied >= round.upto.seq;
-            let is_on_quorum = env.quorums.is_quorum(term.ballot, has_applied);
-            let copies = if is_on_quorum { env.quorums.count(has_applied) } else { 0 };
+            let count = env.quorums.count(has_applied);
+            let is_on_quorum =
+                count >= env.quorums.majority() && env.quorums.is_quorum(term.ballot, has_applied);
+            let copies = if is_on_quorum { count } else { 0 };
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
             let can_reply_early = round.can_reply_before_followers_apply

@@ -296,9 +296,9 @@ impl Leader {
     /// Acts on the first answer to an offer.
     pub(super) fn advance_offer(&mut self, env: &mut Env<'_, '_>, replica: &mut Replica) {
         let RoundState::Offered(offer) = &self.round else { return };
-        let entry = self.proposer.entry_in(Phase::Proposed).cloned();
         let is_awaited = self.replies.has_offer();
         let Some(is_agreed) = offer.outcome(env, &self.proposer, is_awaited) else { return };
+        let entry = self.proposer.entry_in(Phase::Proposed).cloned();
         if is_agreed {
             if self.requests.intents.has_open() {
                 self.replies.skip_rechecks(|| offer.is_basis_unchanged(env));

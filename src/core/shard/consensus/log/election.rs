@@ -58,7 +58,9 @@ impl Election {
     /// A leader or candidate with the highest ballot has spoken.
     pub(crate) fn hear(&mut self, from: NodeId, now: Mono) {
         (self.last_leader, self.heard, self.successor) = (Some(from), now, None);
-        self.supporters.clear();
+        if !self.supporters.is_empty() {
+            self.supporters.clear();
+        }
     }
 
     pub(super) fn heard(&self) -> Mono {

@@ -105,11 +105,14 @@ impl Follower {
         let is_decided = append.phase == Phase::Decided
             || acceptor.vote().is_some_and(|(_, own)| is_without_values(&append.head, &own.head))
                 && env.is_full();
-        let decided = is_decided.then_some(append.head.id);
-        for id in append.head.parent.into_iter().chain(decided) {
-            self.learn_by_id(env, acceptor, id);
+        if let Some(parent) = append.head.parent {
+            self.learn_by_id(env, acceptor, parent);
         }
-        if let VoterStatus::Lost { ticket } = acceptor.status(env)
+        if is_decided {
+            self.learn_by_id(env, acceptor, append.head.id);
+        }
+        if !append.readmitted.is_empty()
+            && let VoterStatus::Lost { ticket } = acceptor.status(env)
             && append.readmitted.contains(&ticket)
             && append.ballot.epoch >= env.quorums.lowest_epoch()
         {
@@ -216,11 +219,11 @@ impl Follower {
             env.check_trees(latest.decided());
         }
         // A decided entry that this replica could not accept comes back through anti-entropy.
-        let decided = self
-            .latest()
-            .filter(|latest| latest.phase == Phase::Decided)
-            .map(|latest| latest.head.id);
-        self.offered.take_if(|(_, entry)| Some(entry.head.id) == decided);
+        if let Some((_, latest)) = &self.latest
+            && latest.phase == Phase::Decided
+        {
+            self.offered.take_if(|(_, entry)| entry.head.id == latest.head.id);
+        }
         let objects = self.advance_read(env);
         let has_changed = objects.is_some() || env.owned().newest() != newest;
         if std::mem::take(&mut self.must_answer) || has_changed {

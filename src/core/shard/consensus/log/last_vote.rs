@@ -51,12 +51,13 @@ pub(crate) fn settle(
         return LastVote::Settled;
     };
     let due = acceptor.voted_at().plus_ms(LOG_QUIET_MS + 2 * env.round_trip_ms());
+    let is_applied = env.has_applied(vote.1.head.last);
     let is_known = env.owned().may(Duty::Vote)
         && !follower.is_applying()
-        && (env.has_applied(vote.1.head.last) || is_superseded(vote, follower));
-    let may_stay =
-        is_known && vote.1.bytes() <= TINY_ENTRY_BYTES && env.has_applied(vote.1.head.last);
-    let is_large = || !env.quorums.has_primary && vote.1.bytes() > SMALL_ENTRY_BYTES;
+        && (is_applied || is_superseded(vote, follower));
+    let bytes = if is_known { vote.1.bytes() } else { 0 };
+    let may_stay = is_known && is_applied && bytes <= TINY_ENTRY_BYTES;
+    let is_large = || !env.quorums.has_primary && bytes > SMALL_ENTRY_BYTES;
     if is_known && (env.now() >= due || is_large()) {
         acceptor.drop_values();
         if !may_stay {
@@ -80,9 +81,9 @@ pub(crate) fn settle(
 /// What a replica with this record cannot vouch for.
 pub(super) fn doubt(acceptor: &Acceptor, follower: &Follower) -> Doubt {
     let is_open = |vote: &&Vote| {
-        let is_learned = follower.has_learned(&vote.1.head);
         !vote.1.items.is_empty()
-            && (follower.is_applying() || !is_learned && !is_superseded(vote, follower))
+            && (follower.is_applying()
+                || !follower.has_learned(&vote.1.head) && !is_superseded(vote, follower))
     };
     let entry = acceptor.vote().filter(is_open).map(|(_, entry)| Arc::clone(entry));
     Doubt { is_total: acceptor.ticket().is_some(), entry }
@@ -91,12 +92,12 @@ pub(super) fn doubt(acceptor: &Acceptor, follower: &Follower) -> Doubt {
 /// Whether a majority holds a later vote, so that no leader will choose this one any more.
 fn is_superseded(vote: &Vote, follower: &Follower) -> bool {
     follower.latest().is_some_and(|latest| {
-        let decided = match latest.phase {
+        let decided = || match latest.phase {
             Phase::Establishing => None,
-            Phase::Proposed => latest.head.parent,
-            Phase::Decided => Some(latest.head.id),
+            Phase::Proposed => latest.head.parent.as_ref(),
+            Phase::Decided => Some(&latest.head.id),
         };
         latest.head.id != vote.1.head.id
-            && decided.is_some_and(|id| (latest.ballot, id.index) >= rank(vote))
+            && decided().is_some_and(|id| (latest.ballot, id.index) >= rank(vote))
     })
 }

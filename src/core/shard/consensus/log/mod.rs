@@ -372,16 +372,14 @@ impl Replica {
     /// Lets this replica's leader work. Returns it, unless it has stepped down.
     fn lead(&mut self, env: &mut Env<'_, '_>, mut leader: Box<Leader>) -> Option<Box<Leader>> {
         let is_unfit = env.unfit().is_some();
-        let hand_off = |leader: &mut Leader, env: &Env<'_, '_>| {
-            if is_unfit || leader.has_handoff() { leader.hand_off(env) } else { None }
-        };
-        let mut handoff = hand_off(&mut leader, env);
+        let may_leave = |leader: &Leader| is_unfit || leader.has_handoff();
+        let mut handoff = if may_leave(&leader) { leader.hand_off(env) } else { None };
         if handoff.is_none() {
             if let Err(Resign(next)) = leader.advance(env, self) {
                 leader.resign(env, next);
                 return None;
             }
-            handoff = hand_off(&mut leader, env);
+            handoff = if may_leave(&leader) { leader.hand_off(env) } else { None };
         }
         let Some((ballot, successor)) = handoff else { return Some(leader) };
         self.on_hand_off(ballot, successor, env.now());
@@ -410,9 +408,17 @@ impl Replica {
     /// Whether a message can be handled now. An abridged entry must first get its values.
     fn is_ready_for(&mut self, env: &mut Env<'_, '_>, body: &mut Body, arrived: Mono) -> bool {
         let (Body::Abridged(abridged) | Body::Guarded(_, abridged)) = body else { return true };
-        if abridged.omitted.is_empty() {
-            return true;
-        }
+        abridged.omitted.is_empty() || self.restores_values(env, abridged, arrived)
+    }
+
+    /// Returns `false` while the omitted values of an entry are worth waiting for.
+    #[cold]
+    fn restores_values(
+        &mut self,
+        env: &mut Env<'_, '_>,
+        abridged: &mut Abridged,
+        arrived: Mono,
+    ) -> bool {
         if let Some(open) = env.open_rounds() {
             open.on_append(&abridged.append);
         }
@@ -503,6 +509,7 @@ impl Replica {
         }
     }
 
+    #[cold]
     fn on_poll(&self, env: &mut Env<'_, '_>, from: NodeId, position: Dot, leads: bool) {
         let is_ahead = self.may_lead(env) && env.unfit().is_none() && env.position() > position;
         let is_led = leads || self.election.live_leader(env).is_some();
@@ -563,6 +570,7 @@ impl Replica {
         true
     }
 
+    #[cold]
     fn on_prepare(&mut self, env: &mut Env<'_, '_>, from: NodeId, ballot: Ballot) {
         let status = self.acceptor.status(env);
         if status != VoterStatus::NotReady && self.follows(env, from, ballot) {
@@ -634,6 +642,7 @@ impl Replica {
 
     /// Asks the leader about the outcome of a vote that reads have awaited from the time `since`.
     /// Takes over if the leader stays silent.
+    #[cold]
     fn hasten_decision(&mut self, env: &mut Env<'_, '_>, since: Mono) -> Option<Box<Leader>> {
         let (now, distance_ms) = (env.now(), 2 * env.round_trip_ms());
         let is_busy = env.cx.is_busy(Work::Write, self.highest.node, since);
@@ -656,6 +665,7 @@ impl Replica {
     }
 
     /// Keeps the results in memory, so that a failover need not read them, and watches the primary.
+    #[inline(never)]
     fn act_as_secondary(&mut self, env: &mut Env<'_, '_>) -> Option<Box<Leader>> {
         let decided = self.follower.latest().filter(|latest| latest.phase == Phase::Decided);
         if let Some(head) = decided.map(|latest| &latest.head).or(self.follower.learned())
@@ -705,11 +715,10 @@ impl Replica {
     /// Makes an idle log run a ballot, if this replica needs one. A primary needs no such request.
     /// Returns when to check again.
     fn nudge(&mut self, env: &mut Env<'_, '_>) -> Option<Mono> {
-        let quorums = env.quorums;
-        if quorums.has_primary || !self.needs_ballot(&quorums) {
+        if env.quorums.has_primary || !self.needs_ballot(&env.quorums) {
             return None;
         }
-        let now = env.now();
+        let (quorums, now) = (env.quorums, env.now());
         let is_pending = self.last_vote == LastVote::Pending;
         let awaits_owners = self.acceptor.ticket().is_none()
             && !is_pending

@@ -109,7 +109,7 @@ impl Guards {
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
         let has_applied = |dot: Dot| clock.base_of(dot.actor) >= dot.seq;
         self.open.take_if(|guard| {
-            applied >= Some(guard.position) || guard.last.is_some_and(has_applied)
+            guard.last.is_some_and(has_applied) || applied >= Some(guard.position)
         });
     }
 }
@@ -138,8 +138,10 @@ impl Partition {
                     guard.buckets.push(key.bucket);
                 }
             }
-            guard.tokens.sort_unstable();
-            guard.tokens.dedup();
+            if guard.tokens.len() > 1 {
+                guard.tokens.sort_unstable();
+                guard.tokens.dedup();
+            }
         }
     }
 }

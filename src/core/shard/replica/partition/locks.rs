@@ -184,6 +184,9 @@ impl Locks {
     /// index, if known.
     pub(super) fn release(&mut self, clock: &PartitionClock, applied: Option<(Ballot, u64)>) {
         self.guards.release(clock, applied);
+        if self.holders.is_empty() {
+            return;
+        }
         let position = clock.log_position();
         self.holders.retain(|holder| match holder.stage {
             Stage::Proposed(at, last) => applied < Some(at) && clock.base_of(last.actor) < last.seq,

@@ -68,13 +68,13 @@ impl OpenRounds {
         &mut self,
         position: (Ballot, u64),
         last: Option<Dot>,
-        keys: impl Iterator<Item = (Token, RoundId)> + Clone,
+        keys: impl Iterator<Item = (Token, RoundId)>,
     ) {
-        if self.0.iter().any(|open| keys.clone().eq(open.keys.iter().copied())) {
-            return;
+        let mut round = Round { position, last, keys: SmallVec::new() };
+        for key in keys {
+            round.keys.push(key);
         }
-        let round = Round { position, last, keys: keys.collect() };
-        if round.keys.is_empty() {
+        if round.keys.is_empty() || self.0.iter().any(|open| open.keys == round.keys) {
             return;
         }
         self.0.insert(self.0.partition_point(|open| open.position <= round.position), round);
@@ -118,7 +118,14 @@ impl Partition {
 
     /// Forgets the rounds that are applied here or can no longer be decided, given the `latest`
     /// broadcast of a leader.
+    #[inline]
     pub(crate) fn close_rounds(&mut self, latest: Option<&Append>) {
+        if !self.open_rounds.0.is_empty() || !self.locks.is_empty() {
+            self.close_passed_rounds(latest);
+        }
+    }
+
+    fn close_passed_rounds(&mut self, latest: Option<&Append>) {
         let has_applied = |dot: Dot| self.clock.base_of(dot.actor) >= dot.seq;
         let applied = || {
             let latest = latest.filter(|append| has_applied(append.decided()))?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::polls::Polls;
-use super::term::{Member, Term};
+use super::term::Term;
 use crate::causality::NodeId;
 use crate::limits::HEARTBEAT_MS;
 use crate::shard::calls::Work;
@@ -192,50 +192,45 @@ impl Broadcaster {
         }
         let must_accept = term.must_accept(env, entry);
         for node in env.quorums.members() {
-            if env.cx.view.reaches(node) && term.member(node).skipped != self.serial {
-                let mut append = Box::new(Append {
-                    ballot: term.ballot,
-                    serial: self.serial,
-                    head: entry.head,
-                    phase,
-                    entry: None,
-                    must_accept,
-                    readmitted: Vec::new(),
-                    is_handed_over: term.is_handed_over,
-                    read: None,
-                    lags: is_heartbeat.then(|| term.lags(env, self.lag_base)),
-                });
-                if !term.tickets.is_empty() {
-                    append.readmitted.extend(term.tickets.values());
-                }
-                let member = term.member_mut(node);
-                member.asked = self.serial;
-                if member
-                    .payload
-                    .is_none_or(|payload| payload.seems_lost(env, node, member.answered))
-                {
-                    let work_ms = add_unanswered(node, member, content, &mut append);
-                    member.payload = Some(SentPayload { serial: self.serial, at: now, work_ms });
-                }
-                let abridged = self.abridged.as_ref().filter(|abridged| {
-                    abridged.is_in(&append) && node != env.me && now >= member.needs_values_until
-                });
-                match (round.offer(), abridged) {
-                    (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
-                    (Some(offer), None) => offer.send(env, node, append),
-                    (None, Some(entry)) => {
-                        env.send(node, Body::Abridged(entry.message(append, None)));
-                    }
-                    (None, None)
-                        if let Some(id) = round.guard_of_read()
-                            && append.read.is_some() =>
-                    {
-                        let abridged = Abridged { append, basis: None, omitted: Vec::new() };
-                        env.send(node, Body::Guarded(id.number, abridged));
-                    }
-                    (None, None) => env.send(node, Body::Append(append)),
-                }
+            if !env.cx.view.reaches(node) {
+                continue;
             }
+            let member = term.member_mut(node);
+            if member.skipped == self.serial {
+                continue;
+            }
+            member.asked = self.serial;
+            let (mut has_entry, mut read) = (false, None);
+            if member.payload.is_none_or(|payload| payload.seems_lost(env, node, member.answered)) {
+                has_entry = phase != Phase::Decided && !member.has_accepted(entry);
+                read = round.majority_read().and_then(|read| read.for_replica(node));
+                let keys = round.offer().map_or(0, Offer::key_count)
+                    + read.as_ref().map_or(0, |(_, keys)| keys.len());
+                let work_ms = work_ms(has_entry.then_some(&**entry), keys);
+                member.payload = Some(SentPayload { serial: self.serial, at: now, work_ms });
+            }
+            if has_entry && round.offer().is_some() && !Offer::is_for(env, node) {
+                continue;
+            }
+            let may_abridge = node != env.me && now >= member.needs_values_until;
+            let lags = is_heartbeat.then(|| term.lags(env, self.lag_base));
+            let mut append = Box::new(Append {
+                ballot: term.ballot,
+                serial: self.serial,
+                head: entry.head,
+                phase,
+                entry: has_entry.then(|| Arc::clone(entry)),
+                must_accept,
+                readmitted: Vec::new(),
+                is_handed_over: term.is_handed_over,
+                read,
+                lags,
+            });
+            if !term.tickets.is_empty() {
+                append.readmitted.extend(term.tickets.values());
+            }
+            let abridged = self.abridged.as_ref().filter(|it| may_abridge && it.is_in(&append));
+            send_to(env, node, append, round, abridged);
         }
     }
 }
@@ -252,20 +247,32 @@ impl SentPayload {
     }
 }
 
-/// Adds the entry and the read, unless the replica has answered them. Returns the time that their
-/// size needs, in milliseconds.
-fn add_unanswered(
+/// Sends a broadcast in the form that its round needs.
+fn send_to(
+    env: &mut Env<'_, '_>,
     node: NodeId,
-    member: &Member,
-    (entry, phase, round): Content<'_>,
-    append: &mut Append,
-) -> u64 {
-    let (mut bytes, mut keys) = (0, round.offer().map_or(0, Offer::key_count));
-    if phase != Phase::Decided && !member.has_accepted(entry) {
-        (bytes, keys) = (entry.bytes(), keys + entry.items.len());
-        append.entry = Some(Arc::clone(entry));
+    append: Box<Append>,
+    round: &RoundState,
+    abridged: Option<&AbridgedEntry>,
+) {
+    match (round.offer(), abridged) {
+        (Some(offer), Some(entry)) => offer.send_abridged(env, node, append, entry),
+        (Some(offer), None) => offer.send(env, node, append),
+        (None, Some(entry)) => env.send(node, Body::Abridged(entry.message(append, None))),
+        (None, None)
+            if let Some(id) = round.guard_of_read()
+                && append.read.is_some() =>
+        {
+            let abridged = Abridged { append, basis: None, omitted: Vec::new() };
+            env.send(node, Body::Guarded(id.number, abridged));
+        }
+        (None, None) => env.send(node, Body::Append(append)),
     }
-    append.read = round.majority_read().and_then(|read| read.for_replica(node));
-    keys += append.read.as_ref().map_or(0, |(_, read)| read.len());
+}
+
+/// The time that a replica needs for an entry and for reading so many keys, in milliseconds.
+fn work_ms(entry: Option<&LogEntry>, read_keys: usize) -> u64 {
+    let bytes = entry.map_or(0, LogEntry::bytes);
+    let keys = read_keys + entry.map_or(0, |entry| entry.items.len());
     (bytes / RESEND_BYTES_PER_MS + keys / RESEND_KEYS_PER_MS) as u64
 }

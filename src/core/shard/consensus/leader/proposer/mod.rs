@@ -198,6 +198,7 @@ impl Proposer {
     ) -> Option<EntryId> {
         let Stage::Leading(entry, phase) = &mut self.stage else { return None };
         if *phase == Phase::Decided
+            || self.term.voters_for(entry).count() < env.quorums.majority()
             || !self.term.has_quorum(env, |member| member.has_accepted(entry))
         {
             return None;
@@ -239,15 +240,16 @@ impl Proposer {
         entry: Arc<LogEntry>,
     ) {
         sometimes!("a log entry was decided in one round");
-        let (head, kept) = (entry.head, Arc::new(entry.without_values()));
+        let (index, actor) = (entry.head.id.index, entry.head.last.actor);
+        let kept = Arc::new(entry.without_values());
         replica.acceptor.decide(env, (self.term.ballot, Arc::clone(&entry)), kept, false);
         apply(env, replica, entry);
         let progress = FollowerProgress {
             ballot: self.term.ballot,
             serial: self.broadcaster.serial,
             status: VoterStatus::Voter,
-            accepted: Some(head.id.index),
-            applied: env.owned().clock().base_of(head.last.actor),
+            accepted: Some(index),
+            applied: env.owned().clock().base_of(actor),
             is_full: env.is_full(),
             clock: None,
             objects: None,
@@ -289,7 +291,7 @@ impl Proposer {
         round: &RoundState,
         activity: Activity,
     ) {
-        if self.term.complete_handover(env) {
+        if env.quorums.target.is_some() && self.term.complete_handover(env) {
             self.broadcast_by(env.now());
         }
         if let Stage::Leading(entry, phase) = &self.stage {

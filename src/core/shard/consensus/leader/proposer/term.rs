@@ -134,6 +134,12 @@ impl Term {
         &mut self.members[place].1
     }
 
+    /// The nodes that have accepted an entry, whether or not they are still replicas.
+    #[inline]
+    pub(crate) fn voters_for(&self, entry: &LogEntry) -> impl Iterator<Item = NodeId> {
+        self.members.iter().filter(|(_, member)| member.has_accepted(entry)).map(|(node, _)| *node)
+    }
+
     pub(crate) fn id_after(&self, parent: &Head) -> EntryId {
         EntryId { ballot: self.ballot, index: parent.id.index + 1 }
     }

@@ -196,6 +196,7 @@ impl BlockedClients {
         std::mem::take(&mut self.woken)
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<Mono> {
         if self.is_idle() {
             return None;

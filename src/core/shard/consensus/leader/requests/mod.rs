@@ -133,6 +133,9 @@ impl Requests {
     /// Refuses the queued requests whose time is up.
     pub(super) fn expire(&mut self, env: &mut Env<'_, '_>, term: &Term) {
         self.queued_bytes = 0;
+        if self.queue.is_empty() {
+            return;
+        }
         self.queue.retain(|waiter| {
             let is_late = waiter.caller.deadline.has_passed(env.now());
             if is_late {
