@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::unchanged::replies::with_values;
 use crate::api::RequestId;
@@ -34,7 +35,7 @@ const IDLE_CAPACITY: usize = 4;
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::at(Token(0), RESULT_BUCKET, Bytes::new()));
 
 /// The encoded replies of one entry, by request id.
-pub(super) type Replies = Vec<(RequestId, Bytes)>;
+pub(super) type Replies = SmallVec<[(RequestId, Bytes); 1]>;
 
 /// The results of the last decided entries of one log.
 #[derive(Debug, Default)]
@@ -130,7 +131,7 @@ impl RecentResults {
 
 /// The last item of an entry, which carries its replies. `earlier_ms` is the time of the newest id
 /// in the entries before it.
-pub(super) fn item(earlier_ms: u64, replies: &Replies) -> ReplicaItem {
+pub(super) fn item(earlier_ms: u64, replies: &[(RequestId, Bytes)]) -> ReplicaItem {
     let entry = Entry::register(Dot::default(), Hlc(0), encode(&(earlier_ms, replies)));
     let object = Object { entries: vec![entry], ..Object::default() };
     let key = KEY.clone();

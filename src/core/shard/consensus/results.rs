@@ -114,7 +114,7 @@ struct Cached {
 pub(super) struct RoundResults<'a> {
     cache: &'a ResultCache,
     recent: &'a RecentResults,
-    head: Head,
+    head: &'a Head,
     uses_recent: bool,
     /// The leader's clock.
     unix_ms: u64,
@@ -279,10 +279,10 @@ impl<'a> RoundResults<'a> {
     pub(super) fn new(
         cache: &'a ResultCache,
         recent: &'a RecentResults,
-        (head, unix_ms): (Head, u64),
+        (head, unix_ms): (&'a Head, u64),
         uses_recent: bool,
     ) -> Self {
-        let (fresh, carried) = (Results::new(), Vec::new());
+        let (fresh, carried) = Default::default();
         Self { cache, recent, head, uses_recent, unix_ms, fresh, carried }
     }
 
@@ -416,7 +416,7 @@ impl<'a> RoundResults<'a> {
 
     /// Writes the records of the entry. Returns its window, and the item for the other results.
     pub(super) fn write(
-        self,
+        &self,
         env: &Env<'_, '_>,
         workspace: &mut Workspace,
     ) -> (Window, Option<ReplicaItem>) {
@@ -442,7 +442,7 @@ impl<'a> RoundResults<'a> {
 
     /// Whether the result of an id may have been dropped. `None` if the id carries no time.
     fn may_have_dropped(&self, id: RequestId) -> Option<bool> {
-        let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(&self.head) };
+        let in_memory = if id.is_given() { 0 } else { self.recent.forgotten_ms(self.head) };
         let recorded = self.cache.forgotten_ms(&self.head.window).max(self.cache.gap_ms);
         // Half the limit, because the id has aged since its first attempt.
         let is_uncounted = is_ahead(id, self.unix_ms, ID_LEAD_MS_MAX / 2);
@@ -542,7 +542,7 @@ mod tests {
             (1_800_000_000_000, ResultCache::default(), RecentResults::default());
         let (id, dot) = (EntryId { ballot: Ballot::default(), index: 1 }, Dot::default());
         let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
-        let mut results = RoundResults::new(&cache, &recent, (head, now_ms), true);
+        let mut results = RoundResults::new(&cache, &recent, (&head, now_ms), true);
         let (id, reply) = (RequestId::of_node(now_ms, 7), Evaluated::of(Value::ok()).into_reply());
         results.carried.push((id, encode(&reply)));
         let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices: Vec::new() });
@@ -564,7 +564,7 @@ mod tests {
         let head = Head { id, parent: None, before: dot, last: dot, window: Window::default() };
         let is_unknown = |recent_gap: Option<Mono>, id: RequestId| {
             let cache = ResultCache { gap_ms: now_ms, recent_gap, ..ResultCache::default() };
-            RoundResults::new(&cache, &recent, (head, now_ms), true).may_have_dropped(id)
+            RoundResults::new(&cache, &recent, (&head, now_ms), true).may_have_dropped(id)
         };
         for lead_ms in [1, 10_000, 29_000, 3_600_000] {
             let id = RequestId::of_node(now_ms + lead_ms, 7);

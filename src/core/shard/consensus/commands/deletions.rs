@@ -25,7 +25,7 @@ pub(crate) struct Deletions {
     capacity: usize,
     /// The absent keys that were watched recently, in a newer and an older generation. Each maps to
     /// the sequence number of a dot after which the key was not deleted.
-    watched: [BTreeMap<Token, u64>; 2],
+    watched: Option<Box<[BTreeMap<Token, u64>; 2]>>,
 }
 
 /// Reads a key for WATCH.
@@ -36,7 +36,7 @@ pub(super) fn watch(workspace: &mut Workspace, key: &Key) -> Read {
             workspace.layout.as_ref().is_some_and(|layout| layout.is_single_partition(key.bucket));
         let deletions = &mut workspace.deletions;
         let capacity = if is_busy { Bound::WatchedDeletes.count() } else { deletions.capacity };
-        let [newer, older] = &mut deletions.watched;
+        let [newer, older] = &mut **deletions.watched.get_or_insert_default();
         newer.entry(key.token).or_insert_with(|| older.remove(&key.token).unwrap_or(position.seq));
         if newer.len() >= capacity {
             *older = std::mem::take(newer);
@@ -64,16 +64,20 @@ impl Deletions {
             self.since.seq = seq;
         }
         self.keys.push_back((dot.seq, token));
-        if let Some(seq) = self.watched.iter_mut().find_map(|watched| watched.get_mut(&token)) {
+        if let Some(seq) = self.generations().find_map(|watched| watched.get_mut(&token)) {
             *seq = dot.seq;
         }
+    }
+
+    fn generations(&mut self) -> std::slice::IterMut<'_, BTreeMap<Token, u64>> {
+        self.watched.as_mut().map(|generations| generations.iter_mut()).unwrap_or_default()
     }
 
     /// Forgets the deletes after a dot, whose entry was withdrawn.
     pub(crate) fn truncate(&mut self, last: Dot) {
         while self.keys.pop_back_if(|(seq, _)| *seq > last.seq).is_some() {}
         self.since.seq = self.since.seq.min(last.seq);
-        for seq in self.watched.iter_mut().flat_map(BTreeMap::values_mut) {
+        for seq in self.generations().flat_map(BTreeMap::values_mut) {
             *seq = last.seq.min(*seq);
         }
     }
@@ -84,6 +88,7 @@ impl Deletions {
         if self
             .watched
             .iter()
+            .flat_map(|generations| &**generations)
             .find_map(|watched| watched.get(&token))
             .is_some_and(|&last| last <= seq)
         {

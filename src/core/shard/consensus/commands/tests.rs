@@ -80,7 +80,7 @@ fn an_increment_takes_only_canonical_integers_and_keeps_the_expiry() {
         let sum = result(run(&mut workspace, &Command::Increment { key: key(), by }, false));
         let expiry_ms = workspace.value(&key()).map(|entry| entry.expiry_ms);
         assert_eq!(expiry_ms, Some(old.map_or(0, |_| NOW_MS + 5)));
-        assert_eq!(workspace.into_items().len(), usize::from(sum.is_ok()));
+        assert_eq!(workspace.take_items().len(), usize::from(sum.is_ok()));
         sum
     };
     assert_eq!(increment(None, -3), Ok(Some("-3".into())));
@@ -98,7 +98,7 @@ fn an_append_returns_the_length_and_stops_at_the_limit() {
     let mut append = || result(run(&mut workspace, &append, false));
     assert_eq!([append(), append()], [Ok(Some("3".into())), Ok(Some("6".into()))]);
     assert_eq!(append(), Err(Fault::ValueTooLarge { bytes: 9, max: 7 }));
-    let items = workspace.into_items();
+    let items = workspace.take_items();
     assert_eq!(items[0].dots.len(), 2, "each write has a dot, and they share one item");
     assert_eq!(items[0].object.entries[0].payload, "abcabc");
 }

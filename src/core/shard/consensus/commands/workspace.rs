@@ -113,6 +113,7 @@ pub(crate) struct Workspace {
 
 impl Workspace {
     /// A workspace whose first write comes after the dot `last`.
+    #[inline]
     pub(crate) fn new(
         partition: PartitionId,
         (unix_ms, hlc): (u64, Hlc),
@@ -354,11 +355,12 @@ impl Workspace {
 
     pub(super) fn apply(&mut self, key: &Key, effect: Effect) -> Dot {
         self.keep_original(key);
-        match (effect, self.value(key)) {
+        let keeps_value = matches!(effect, Effect::Store { keeps_value: true, .. });
+        match (effect, keeps_value.then(|| self.value(key)).flatten()) {
             (Effect::Delete, _) => self.replace(key, None),
             (Effect::StoreInPages { .. }, _) => unreachable!("its pages are written first"),
             // The value keeps its timestamp, so that a concurrent plain write wins over it.
-            (Effect::Store { keeps_value: true, payload, expiry_ms, .. }, Some(old)) => {
+            (Effect::Store { payload, expiry_ms, .. }, Some(old)) => {
                 let (rid, path) = (old.mark(), Bytes::new());
                 let mut entry = Entry { expiry_ms, rid, path, payload, ..old.clone() };
                 let is_ordered = self.meets_plain_writes(key);
@@ -456,11 +458,11 @@ impl Workspace {
         }
     }
 
-    /// One item for each key that was written.
-    pub(crate) fn into_items(mut self) -> Vec<ReplicaItem> {
+    /// Takes out one item for each key that was written. No command may follow.
+    pub(crate) fn take_items(&mut self) -> Vec<ReplicaItem> {
         // The results of the round usually follow as one more item.
         let mut items = Vec::with_capacity(self.written.len() + self.page_items.len() + 1);
-        for (key, dots) in self.written.into_entries() {
+        for (key, dots) in std::mem::take(&mut self.written).into_entries() {
             let object = self.objects.get_mut(&key).expect("what was written is in the workspace");
             items.push(ReplicaItem { key, object: std::mem::take(object), dots, stamp: None });
         }
@@ -482,7 +484,11 @@ impl Workspace {
         if entry.is_none() {
             object.delete_attempts(|_| true, &VersionVector::new());
         }
-        object.entries = entry.map(|entry| Entry { dot, ..entry }).into_iter().collect();
+        object.entries.clear();
+        if let Some(entry) = entry {
+            object.entries.reserve_exact(1);
+            object.entries.push(Entry { dot, ..entry });
+        }
         dot
     }
 

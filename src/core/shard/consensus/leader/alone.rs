@@ -6,6 +6,7 @@
 //! An idle leader runs a request of its own shard at once, without queues or a result for retries.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Leader;
 use super::replies::{PendingReply, set_acks};
@@ -17,7 +18,7 @@ use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Room};
 use crate::shard::consensus::env::Env;
 use crate::shard::consensus::log::Replica;
-use crate::shard::protocol::consensus::Head;
+use crate::shard::protocol::consensus::{LogEntry, Phase};
 use crate::shard::replication::key_events;
 
 /// The most keys of a request that runs at once.
@@ -40,18 +41,20 @@ impl Leader {
         replica: &mut Replica,
         waiter: &mut Waiter,
     ) -> AtOnce {
-        let Some((head, snapshot)) = self.read_at_once(env, replica, waiter) else {
+        let mut snapshot = Snapshot::default();
+        let Some(parent) = self.read_at_once(env, replica, waiter, &mut snapshot) else {
             return AtOnce::Declined;
         };
+        let (head, read) = (&parent.head, (&mut snapshot, false));
         let state = (Room::default(), std::mem::take(&mut self.deletions));
-        let mut evaluation = Evaluation::new(env, replica, head, None, (snapshot, false), state);
+        let mut evaluation = Evaluation::new(env, replica, head, None, read, state);
         let result = evaluation.run(env, waiter, &BTreeSet::new(), &mut self.requests);
         self.deletions = evaluation.end_requests(env);
         let Ok(Some(mut reply)) = result else { return AtOnce::Declined };
         self.requests.on_pages_written(evaluation.seal_pages(env));
         let key_events = evaluation.take_key_events();
         if let (Some(entry), _) =
-            evaluation.finish(env, self.proposer.term.id_after(&head), &mut self.requests.intents)
+            evaluation.finish(env, self.proposer.term.id_after(head), &mut self.requests.intents)
             && !self.proposer.decide_alone(env, replica, head, &entry, &[])
         {
             self.proposer.propose(env, replica, entry);
@@ -66,14 +69,16 @@ impl Leader {
         AtOnce::Answered(reply)
     }
 
-    /// Returns the newest entry and the keys of a request, if the request can run at once.
+    /// Reads the keys of a request and returns the newest entry, if the request can run at once.
     fn read_at_once(
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
         waiter: &Waiter,
-    ) -> Option<(Head, Snapshot)> {
-        let (head, ballot) = (self.newest_entry()?.head, self.proposer.term.ballot);
+        snapshot: &mut Snapshot,
+    ) -> Option<Arc<LogEntry>> {
+        let parent = self.proposer.entry_in(Phase::Decided)?;
+        let (head, ballot) = (&parent.head, self.proposer.term.ballot);
         // While the last entry is being written, requests gather and share the next one.
         let is_free = env.owned().newest() <= env.cx.loopback.durable()
             && is_alone(env)
@@ -87,10 +92,12 @@ impl Leader {
             && !env.has_snapshots()
             && !env.cx.turn_budget.is_spent(env.now())
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX
-            && replica.results.load(env, &head)
+            && replica.results.load(env, head)
             && matches!(self.requests.intents.load(env), Fetch::Found(()))
             && self.requests.intents.is_idle();
-        let mut snapshot = is_free.then(Snapshot::default)?;
+        if !is_free {
+            return None;
+        }
         let needs_values = !commands::is_blind(waiter.job.task.command()?, waiter.job.previous);
         for (index, key) in waiter.job.task.keys().enumerate() {
             let Fetch::Found(object) = (index < KEYS_MAX).then(|| env.fetch(key, needs_values))?
@@ -100,7 +107,7 @@ impl Leader {
             snapshot.objects.insert(key.clone(), object);
         }
         snapshot.hlc = env.cx.timestamp();
-        Some((head, snapshot))
+        Some(Arc::clone(parent))
     }
 }
 

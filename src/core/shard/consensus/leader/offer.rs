@@ -37,7 +37,7 @@ pub(super) struct Offer {
     /// The put that must be durable before others hear of what was read.
     depends_on: Seq,
     /// The decided entry that the round follows.
-    parent: Head,
+    parent: Arc<LogEntry>,
     verdict: Option<bool>,
     guard: Option<GuardId>,
 }
@@ -53,7 +53,7 @@ pub(super) struct OfferPolicy {
 impl Offer {
     pub(super) fn new(
         env: &Env<'_, '_>,
-        parent: Head,
+        parent: Arc<LogEntry>,
         basis: Basis,
         guard: Option<GuardId>,
     ) -> Self {
@@ -146,13 +146,13 @@ impl Offer {
 
     /// The empty entry that outranks the offered one.
     pub(super) fn replacement(&self, ballot: Ballot) -> LogEntry {
-        let parent = self.parent;
+        let parent = self.parent.head;
         let mut id = EntryId { ballot, index: parent.id.index + 2 };
         if planted(ExtraBug::SecondAttemptSameBallot) {
             id.index -= 1;
         }
         let head = Head { id, parent: Some(parent.id), before: parent.last, ..parent };
-        let items = vec![recent::item(head.window.newest_ms, &Vec::new())];
+        let items = vec![recent::item(head.window.newest_ms, &[])];
         LogEntry { head, items, adds: false }
     }
 }

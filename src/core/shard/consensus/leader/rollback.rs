@@ -69,7 +69,7 @@ pub(super) fn announce(env: &mut Env<'_, '_>, first: &LogEntry) -> Arc<LogEntry>
     let mut workspace = workspace_after(env, first.head.last);
     set_leader(env, &mut workspace, Some(env.me));
     let head = Head { last: workspace.last(), ..first.head };
-    let mut items = workspace.into_items();
+    let mut items = workspace.take_items();
     let marker = items[0].key.clone();
     items.extend(first.items.iter().filter(|item| item.key != marker).cloned());
     Arc::new(LogEntry { head, items, adds: first.adds })
@@ -112,7 +112,7 @@ impl Rollback {
         }
         let head =
             Head { id, parent: Some(head.id), before: head.last, last: draft.last(), ..head };
-        let entry = LogEntry { head, items: draft.into_items(), adds: false };
+        let entry = LogEntry { head, items: draft.take_items(), adds: false };
         Some(Recovery::Propose(Arc::new(entry)))
     }
 }

@@ -17,7 +17,7 @@ use crate::shard::consensus::intents::needs_no_majority;
 use crate::shard::consensus::log::Replica;
 use crate::shard::consensus::unchanged::LargeValues;
 use crate::shard::protocol::Seq;
-use crate::shard::protocol::consensus::{Basis, Done, Head, Phase};
+use crate::shard::protocol::consensus::{Basis, Done, Head, LogEntry, Phase};
 
 impl Leader {
     /// Begins or continues a round. Returns whether the round has finished reading.
@@ -28,8 +28,8 @@ impl Leader {
     ) -> Result<bool, Resign> {
         self.requests.release_contended(env);
         self.requests.release_held(env.now(), self.round.is_reading());
-        let Some(head) = self.prepare_round(env, replica)? else { return Ok(false) };
-        self.continue_round(env, replica, head)
+        let Some(parent) = self.prepare_round(env, replica)? else { return Ok(false) };
+        self.continue_round(env, replica, parent)
     }
 
     /// Continues a round. Not inlined, so a leader without a round avoids this large stack frame.
@@ -38,7 +38,7 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        head: Head,
+        parent: Arc<LogEntry>,
     ) -> Result<bool, Resign> {
         let mut state = std::mem::take(&mut self.round);
         if !state.is_reading() {
@@ -46,7 +46,7 @@ impl Leader {
             if waiters.is_empty() {
                 return Ok(true);
             }
-            state = state.begin(env, waiters, head.id);
+            state = state.begin(env, waiters, parent.head.id);
         }
         if let RoundState::ReadingLocally(round, read) = state {
             state = self.read_locally(env, replica, round, read)?;
@@ -55,7 +55,7 @@ impl Leader {
             state = self.read_majority(env, round, read);
         }
         if let RoundState::Ready(round, check) = state {
-            state = self.evaluate(env, replica, head, round, check);
+            state = self.evaluate(env, replica, parent, round, check);
         }
         self.round = state;
         Ok(!self.round.is_reading())
@@ -66,12 +66,13 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-    ) -> Result<Option<Head>, Resign> {
-        let Some(head) = self.proposer.entry_in(Phase::Decided).map(|entry| entry.head) else {
+    ) -> Result<Option<Arc<LogEntry>>, Resign> {
+        let Some(parent) = self.proposer.entry_in(Phase::Decided).cloned() else {
             return Ok(None);
         };
+        let head = &parent.head;
         env.check_trees(head.last);
-        if self.advance_rollback(env, replica, &head) || !self.is_round_due(env, replica) {
+        if self.advance_rollback(env, replica, head) || !self.is_round_due(env, replica) {
             return Ok(None);
         }
         let mut is_behind = !env.has_applied(head.last);
@@ -81,7 +82,7 @@ impl Leader {
         if is_behind {
             return Err(step_down(env, replica));
         }
-        if is_overtaken(env, &head) {
+        if is_overtaken(env, head) {
             return Err(Resign(None));
         }
         match self.requests.intents.load(env) {
@@ -92,7 +93,7 @@ impl Leader {
         self.requests.large_scripts.before_round(env, self.proposer.term.ballot);
         let has_capacity = !self.defer_if_turn_is_spent(env)
             && env.cx.table.undurable_bytes() <= UNDURABLE_BYTES_MAX;
-        Ok((has_capacity && replica.results.load(env, &head)).then_some(head))
+        Ok((has_capacity && replica.results.load(env, head)).then_some(parent))
     }
 
     /// Returns whether requests must wait for a rollback.
@@ -195,7 +196,8 @@ impl Leader {
             RoundState::Ready(round, Check::Offer)
         } else {
             self.guard_majority_read(env, replica, &mut round);
-            let read = MajorityRead::begin(env, &mut self.proposer, &round, is_under_lock);
+            let read =
+                Box::new(MajorityRead::begin(env, &mut self.proposer, &round, is_under_lock));
             RoundState::ReadingMajority(round, read)
         }
     }
@@ -204,7 +206,7 @@ impl Leader {
         &mut self,
         env: &mut Env<'_, '_>,
         mut round: Box<Round>,
-        mut read: MajorityRead,
+        mut read: Box<MajorityRead>,
     ) -> RoundState {
         let has_queue = self.requests.front().is_some();
         if read.has_enough_answers(env, &self.proposer.term, &round.waiters)
@@ -217,21 +219,21 @@ impl Leader {
         }
     }
 
-    /// Runs the requests of a round, and proposes their writes as the entry after `head`.
+    /// Runs the requests of a round, and proposes their writes as the entry after `parent`.
     fn evaluate(
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        head: Head,
+        parent: Arc<LogEntry>,
         mut round: Box<Round>,
         check: Check,
     ) -> RoundState {
         let (term, cold_before) = (&self.proposer.term, self.requests.cold_len());
         round.snapshot.mark_unsettled_writes(env);
         let may_pause = check.read_serial().is_some() && round.is_worth_pausing(env);
-        let snapshot =
-            if may_pause { round.snapshot.clone() } else { std::mem::take(&mut round.snapshot) };
-        let ids = check.round_ids(env, &self.proposer, &snapshot);
+        let kept = may_pause.then(|| Box::new(round.snapshot.clone()));
+        let (head, snapshot) = (&parent.head, &mut round.snapshot);
+        let ids = check.round_ids(env, &self.proposer, snapshot);
         let settled = snapshot.objects.iter().filter(|(key, _)| !snapshot.unsettled.contains(key));
         let large_values = LargeValues::among(env, settled);
         let read = (snapshot, matches!(check, Check::Offer));
@@ -244,7 +246,7 @@ impl Leader {
         let read_serial = check.read_serial().filter(|_| !evaluation.has_read_late());
         let serial = read_serial.unwrap_or(self.proposer.next_serial());
         let (entry, basis) =
-            evaluation.finish(env, term.id_after(&head), &mut self.requests.intents);
+            evaluation.finish(env, term.id_after(head), &mut self.requests.intents);
 
         let is_alone = is_alone(env);
         let decide_alone = |entry| self.proposer.decide_alone(env, replica, head, entry, &pending);
@@ -263,8 +265,9 @@ impl Leader {
             None if pauses => {}
             Some(_) | None => guard::end(env, &mut round, &check),
         }
+        let parent_id = head.id;
         let mut next = basis.filter(|_| !pending.is_empty()).map_or(RoundState::Idle, |keys| {
-            RoundState::Offered(Offer::new(env, head, Basis { serial, keys }, round.guard))
+            RoundState::Offered(Offer::new(env, parent, Basis { serial, keys }, round.guard))
         });
         if let Some(entry) = entry {
             self.proposer.abridge_to(large_values.abridge(&entry));
@@ -272,9 +275,10 @@ impl Leader {
         } else if read_serial.is_none() {
             self.proposer.broadcast_by(env.now());
         } else if let Check::Majority(read) = check
-            && pauses
+            && let Some(snapshot) = kept.filter(|_| pauses)
         {
-            next = RoundState::Paused(round, read, head.id);
+            round.snapshot = *snapshot;
+            next = RoundState::Paused(round, read, parent_id);
         }
         self.replies.push(pending, &self.proposer, serial, next.offer().is_some());
         next

@@ -265,7 +265,7 @@ impl Proposer {
         &mut self,
         env: &mut Env<'_, '_>,
         replica: &mut Replica,
-        parent: Head,
+        parent: &Head,
         entry: &Arc<LogEntry>,
         pending: &[PendingReply],
     ) -> bool {

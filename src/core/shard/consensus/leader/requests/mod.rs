@@ -147,14 +147,10 @@ impl Requests {
         });
     }
 
-    /// Gives back a request that may be evaluated now, and keeps one that is out of turn.
-    pub(super) fn unless_held(&mut self, waiter: Waiter, now: Mono) -> Option<Waiter> {
-        if waiter.takes_turn(&mut self.blocked, now) {
-            return Some(waiter);
-        }
+    /// Keeps a request that is out of turn.
+    pub(super) fn hold(&mut self, waiter: Waiter) {
         sometimes!("a blocking command waited for its turn");
         self.held.push(waiter);
-        None
     }
 
     /// Puts the requests whose turn has come at the front of the queue, the oldest first.
@@ -275,7 +271,7 @@ impl Waiter {
     }
 
     /// A request whose time is up is not held, so that it is refused at once.
-    fn takes_turn(&self, blocked: &mut BlockedClients, now: Mono) -> bool {
+    pub(super) fn takes_turn(&self, blocked: &mut BlockedClients, now: Mono) -> bool {
         let deadline = self.caller.deadline;
         deadline.has_passed(now)
             || self

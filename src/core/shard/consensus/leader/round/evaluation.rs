@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::majority_read::Snapshot;
 use super::snapshot_requests;
 use crate::api::collection::paged::read_page;
-use crate::api::transaction::Wait;
+use crate::api::transaction::{Listing, Wait};
 use crate::api::{
     Capability, Command, Fault, FaultReason, InternalReply, Reply, RequestId, Transaction,
 };
@@ -43,9 +43,11 @@ const ROUND_STEPS: u64 = 10_000;
 pub(crate) struct Evaluation<'a> {
     workspace: Workspace,
     /// The last decided entry.
-    head: Head,
-    /// What was read, without the objects, which are in the workspace.
-    snapshot: Snapshot,
+    head: &'a Head,
+    /// These three are from the [`Snapshot`], whose objects are in the workspace.
+    unsettled: BTreeSet<Key>,
+    later: BTreeMap<Key, Object>,
+    listing: Option<Arc<Listing>>,
     results: RoundResults<'a>,
     ballot: Ballot,
     /// The records of the pages that were written, once all requests have run.
@@ -62,25 +64,15 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
-        head: Head,
+        head: &'a Head,
         round: Option<commands::RoundIds>,
-        (mut snapshot, is_offer): (Snapshot, bool),
+        (snapshot, is_offer): (&mut Snapshot, bool),
         (room, deletions): (Room, Deletions),
     ) -> Self {
         let time = (env.cx.now.unix_ms, snapshot.hlc);
-        let objects = std::mem::take(&mut snapshot.objects);
+        let objects = &mut snapshot.objects;
         let basis = is_offer
             .then(|| objects.iter().map(|(key, object)| KeyBasis::new(key, object)).collect());
-        let mut workspace = Workspace::new(env.partition, time, head.last, objects);
-        (workspace.room, workspace.deletions) = (room, deletions);
-        workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
-        (workspace.page_bytes, workspace.round) = (env.page_bytes, round);
-        if env.has_snapshots() {
-            env.snapshots.begin_round(env.partition, head.id);
-            workspace.replaced = Some(BTreeMap::new());
-        }
-        workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
-        workspace.common_time = env.cx.clocks.write.common_time(snapshot.hlc, env.now());
         let (recent, position) = (&replica.follower.recent, (head, env.cx.now.unix_ms));
         let results = RoundResults::new(
             &replica.results,
@@ -92,17 +84,30 @@ impl<'a> Evaluation<'a> {
         env.page_cache
             .begin_round(env.partition, Position { ballot, entry: head.id, last: head.last });
         let (page_records, seen) = Default::default();
-        Self {
-            workspace,
-            head,
-            snapshot,
+        let mut evaluation = Self {
             results,
+            head,
             ballot,
             page_records,
             seen,
             late_bytes: None,
             basis,
+            unsettled: std::mem::take(&mut snapshot.unsettled),
+            later: std::mem::take(&mut snapshot.later),
+            listing: snapshot.listing.take(),
+            workspace: Workspace::new(env.partition, time, head.last, std::mem::take(objects)),
+        };
+        let workspace = &mut evaluation.workspace;
+        (workspace.room, workspace.deletions) = (room, deletions);
+        workspace.layout = env.cx.view.get().and_then(|view| view.layout.clone());
+        (workspace.page_bytes, workspace.round) = (env.page_bytes, round);
+        if env.has_snapshots() {
+            env.snapshots.begin_round(env.partition, head.id);
+            workspace.replaced = Some(BTreeMap::new());
         }
+        workspace.key_events = env.cx.partitions.stream.wants_key_events.then(Vec::new);
+        workspace.common_time = env.cx.clocks.write.common_time(snapshot.hlc, env.now());
+        evaluation
     }
 
     /// Leaves every undeclared key to the next round, which will have a guard.
@@ -156,7 +161,7 @@ impl<'a> Evaluation<'a> {
         if let Some(ids) = &mut self.workspace.round {
             ids.begin_command(job.task.keys());
         }
-        let listing = self.snapshot.listing.take();
+        let listing = self.listing.take();
         if let Some(reply) = self.known_reply(env, caller.node, job, corrupt, blocked) {
             return Ok(Some(reply));
         }
@@ -304,7 +309,7 @@ impl<'a> Evaluation<'a> {
             if planted(ExtraBug::AbsentDeleteNeverWritten) {
                 return is_empty;
             }
-            is_empty && !self.snapshot.unsettled.contains(key)
+            is_empty && !self.unsettled.contains(key)
         };
         absent::may_be_read(job)
             && job.task.keys().all(is_absent)
@@ -491,26 +496,28 @@ impl<'a> Evaluation<'a> {
 
     /// The entry of the round, unless nothing was written, and the basis of an offer.
     pub(crate) fn finish(
-        self,
+        &mut self,
         env: &mut Env<'_, '_>,
         id: EntryId,
         intents: &mut Intents,
     ) -> (Option<Arc<LogEntry>>, Option<Vec<KeyBasis>>) {
-        let Self { mut workspace, head, snapshot, results, seen, mut basis, .. } = self;
+        let Self { workspace, head, unsettled, later, results, seen, .. } = self;
+        let mut basis = self.basis.take();
         for key in seen.keys() {
-            workspace.settle(key, !snapshot.unsettled.contains(key));
+            workspace.settle(key, !unsettled.contains(key));
         }
         for read in basis.iter_mut().flatten() {
             read.is_written = workspace.is_written(&read.key);
         }
         if !self.page_records.is_empty() {
-            let records =
-                self.page_records.into_iter().map(|(id, record)| (env.page_key(id), record));
+            let records = std::mem::take(&mut self.page_records)
+                .into_iter()
+                .map(|(id, record)| (env.page_key(id), record));
             workspace.write_pages(records, &env.unread_page());
         }
         let changes_ledger = intents.has_changed();
         if changes_ledger {
-            intents.write(env, &mut workspace);
+            intents.write(env, workspace);
         }
         let is_empty = workspace.last() == head.last && results.is_empty();
         if env.has_snapshots() {
@@ -527,12 +534,12 @@ impl<'a> Evaluation<'a> {
                 .end_round(env.partition, Position { ballot, entry: head.id, last: head.last });
             return (None, basis);
         }
-        let (window, mut carrier) = results.write(env, &mut workspace);
+        let (window, mut carrier) = results.write(env, workspace);
         let (before, last, adds) = (head.last, workspace.last(), workspace.adds());
         env.page_cache.end_round(env.partition, Position { ballot, entry: id, last });
-        let mut items = workspace.into_items();
+        let mut items = workspace.take_items();
         for item in &mut items {
-            if let Some(later) = snapshot.later.get(&item.key) {
+            if let Some(later) = later.get(&item.key) {
                 item.object = reconcile(&item.object, later);
             }
         }
@@ -541,7 +548,9 @@ impl<'a> Evaluation<'a> {
         {
             unchanged::replies::cut_values(&mut carrier.object.entries[0], &items, env.page_bytes);
         }
-        items.extend(carrier);
+        if let Some(carrier) = carrier {
+            items.push(carrier);
+        }
         let head = Head { id, parent: Some(head.id), before, last, window };
         (Some(Arc::new(LogEntry { head, items, adds })), basis)
     }

@@ -37,13 +37,13 @@ pub(super) enum RoundState {
     #[default]
     Idle,
     ReadingLocally(Box<Round>, LocalRead),
-    ReadingMajority(Box<Round>, MajorityRead),
+    ReadingMajority(Box<Round>, Box<MajorityRead>),
     /// All keys are read. The leader evaluates the round in the same step.
     Ready(Box<Round>, Check),
     /// The round was evaluated, and another replica has yet to agree with what was read.
     Offered(Offer),
     /// The round wrote nothing after the given entry, and some of its requests wait for pages.
-    Paused(Box<Round>, MajorityRead, EntryId),
+    Paused(Box<Round>, Box<MajorityRead>, EntryId),
 }
 
 /// The requests of a round, and what was read for them.
@@ -68,7 +68,7 @@ pub(super) enum Check {
     /// Steps that only lock or unlock depend on none.
     Unneeded,
     /// A majority has answered this read, which also confirms the ballot.
-    Majority(MajorityRead),
+    Majority(Box<MajorityRead>),
     /// Another replica checks the copy after the evaluation (`offer.rs`).
     Offer,
     /// The round has only steps whose replies a later step checks (`intents/steps.rs`).
@@ -163,7 +163,9 @@ impl Round {
             }
             keys
         });
-        Box::new(Self { waiters, wanted, ..Self::default() })
+        let mut round = Box::<Self>::default();
+        (round.waiters, round.wanted) = (waiters, wanted);
+        round
     }
 
     fn wants_value(&self, key: &Key) -> bool {
@@ -186,9 +188,12 @@ impl Round {
             evaluation.keep_to_declared_keys();
         }
         while evaluation.takes_more()
-            && let Some(waiter) = waiters.next()
+            && let Some(mut waiter) = waiters.next()
         {
-            let Some(mut waiter) = requests.unless_held(waiter, env.now()) else { continue };
+            if !waiter.takes_turn(&mut requests.blocked, env.now()) {
+                requests.hold(waiter);
+                continue;
+            }
             if requests.is_contended(&waiter) {
                 requests.await_keys(env, waiter);
                 continue;
