@@ -267,6 +267,52 @@ impl Mode {
     }
 }
 
+/// The keys of a command. Most have one, for which a chain of iterators is several times slower.
+#[derive(Default)]
+pub(crate) struct Keys<'a> {
+    first: Option<&'a Key>,
+    listed: std::slice::Iter<'a, Key>,
+    items: std::slice::Iter<'a, Item>,
+}
+
+impl<'a> From<&'a [Key]> for Keys<'a> {
+    #[inline]
+    fn from(keys: &'a [Key]) -> Self {
+        Self { listed: keys.iter(), ..Self::default() }
+    }
+}
+
+impl<'a> Iterator for Keys<'a> {
+    type Item = &'a Key;
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a Key> {
+        self.first.take().or_else(|| self.listed.next()).or_else(|| Some(&self.items.next()?.key))
+    }
+
+    fn nth(&mut self, mut index: usize) -> Option<&'a Key> {
+        if let Some(first) = self.first.take() {
+            if index == 0 {
+                return Some(first);
+            }
+            index -= 1;
+        }
+        let listed = self.listed.len();
+        self.listed.nth(index).or_else(|| Some(&self.items.nth(index - listed)?.key))
+    }
+
+    #[inline]
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let count = usize::from(self.first.is_some()) + self.listed.len() + self.items.len();
+        (count, Some(count))
+    }
+
+    #[inline]
+    fn count(self) -> usize {
+        self.size_hint().0
+    }
+}
+
 impl Command {
     /// Its key, if it is a command of one key.
     pub fn key(&self) -> Option<&Key> {
@@ -311,6 +357,11 @@ impl Command {
     /// Every key that it reads or writes.
     #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.key_iter()
+    }
+
+    #[inline]
+    pub(crate) fn key_iter(&self) -> Keys<'_> {
         let keys = if let Self::GetMany { keys }
         | Self::DeleteMany { keys }
         | Self::Transaction(Transaction { keys, .. }) = self
@@ -323,7 +374,7 @@ impl Command {
         } else {
             &[]
         };
-        self.key().into_iter().chain(keys).chain(self.items().iter().map(|item| &item.key))
+        Keys { first: self.key(), listed: keys.iter(), items: self.items().iter() }
     }
 
     /// Every value that it carries.
@@ -370,7 +421,8 @@ impl Command {
         if let Self::SetPart(upload) = self {
             return upload.key.bytes.len() + upload.payload.len();
         }
-        self.keys().map(|key| key.bytes.len()).chain(self.values().map(Bytes::len)).sum()
+        self.keys().map(|key| key.bytes.len()).sum::<usize>()
+            + self.values().map(Bytes::len).sum::<usize>()
     }
 
     /// Whether it may change something.

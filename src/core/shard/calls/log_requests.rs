@@ -237,8 +237,10 @@ pub(crate) fn build_job(
 fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<KeyPlacement, Fault> {
     let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
     let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
-    let many =
-        command.into_iter().flat_map(Command::keys).chain(items.iter().map(|item| &item.key));
+    let many = command
+        .map(Command::key_iter)
+        .unwrap_or_default()
+        .chain(items.iter().map(|item| &item.key));
     let mut keys = op.key().into_iter().chain(many);
     let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
     let place = cx.place_for(origin, keys.next().ok_or_else(no_key)?)?;

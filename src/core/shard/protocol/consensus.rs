@@ -471,6 +471,7 @@ impl Task {
     }
 
     /// The keys that are read before the task is evaluated.
+    #[inline]
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         let others = if let Self::Sweep(sweep) = self {
             &sweep.keys[..]
@@ -479,7 +480,7 @@ impl Task {
         } else {
             &[]
         };
-        self.command().into_iter().flat_map(Command::keys).chain(others)
+        self.command().map_or_else(|| others.into(), Command::key_iter)
     }
 
     pub(crate) fn is_write(&self) -> bool {
