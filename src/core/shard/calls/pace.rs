@@ -60,7 +60,8 @@ const KINDS: usize = Work::Search as usize + 1;
 /// The recent delays of the nodes that have been slow or silent.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    nodes: BTreeMap<NodeId, NodePace>,
+    /// By [`number`].
+    nodes: BTreeMap<u128, NodePace>,
     own: Peak,
     /// The last answer of another node, for each kind of [`Work`].
     latest: [Peak; KINDS],
@@ -99,7 +100,7 @@ impl Pace {
     }
 
     fn raise(&mut self, work: Work, node: NodeId, earliest: Mono, now: Mono) {
-        let peak = &mut self.nodes.entry(node).or_default().delays[work as usize];
+        let peak = &mut self.nodes.entry(number(node)).or_default().delays[work as usize];
         peak.raise(peak.limit(now.ms_since(earliest), now), now);
     }
 
@@ -155,7 +156,7 @@ impl Context<'_> {
             self.latency.pace.raise(work, node, sent, now);
         }
         if work == Work::Vote
-            && let Some(pace) = self.latency.pace.nodes.get_mut(&node)
+            && let Some(pace) = self.latency.pace.nodes.get_mut(&number(node))
         {
             pace.answered = pace.answered.max(sent);
         }
@@ -164,20 +165,30 @@ impl Context<'_> {
     /// How long a node takes for this work at present, in milliseconds; 0 if it is prompt.
     pub(crate) fn delay_ms(&self, work: Work, node: NodeId) -> u64 {
         let (pace, now) = (&self.latency.pace, self.now.mono);
-        let [read, mut vote, write, page, search] =
-            pace.nodes.get(&node).map_or([0; KINDS], |peer| peer.delays.map(|peak| peak.get(now)));
-        if self.view.is_me(node) {
-            // A stalled disk does not count as busy.
-            vote = if self.stalled_since().is_some() { 0 } else { vote.max(self.disk_wait_ms()) };
-        }
-        let delay_ms = match work {
-            Work::Read => read,
-            Work::Page => page.max(read),
-            Work::Search => search.max(read),
-            Work::Vote => vote,
-            Work::Write => write.max(2 * vote).min(DELAY_MS_MAX),
+        let peer = pace.nodes.get(&number(node));
+        let of = |work: Work| peer.map_or(0, |peer| peer.delays[work as usize].get(now));
+        let vote = || {
+            if !self.view.is_me(node) {
+                of(Work::Vote)
+            } else if self.stalled_since().is_none() {
+                of(Work::Vote).max(self.disk_wait_ms())
+            } else {
+                // A stalled disk does not count as busy.
+                0
+            }
         };
-        delay_ms.max(pace.own.get(now)).max(pace.latest[work as usize].get(now))
+        let delay_ms = match work {
+            Work::Read | Work::Page | Work::Search => of(work).max(of(Work::Read)),
+            Work::Vote => vote(),
+            Work::Write => of(work).max(2 * vote()).min(DELAY_MS_MAX),
+        };
+        delay_ms.max(self.common_delay_ms(work))
+    }
+
+    /// The delay that excuses all nodes, in milliseconds.
+    pub(crate) fn common_delay_ms(&self, work: Work) -> u64 {
+        let (pace, now) = (&self.latency.pace, self.now.mono);
+        pace.own.get(now).max(pace.latest[work as usize].get(now))
     }
 
     /// Whether load explains why a node has not answered a request that left at `sent`.
@@ -207,7 +218,7 @@ impl Context<'_> {
     /// Whether a request for a vote that left at `sent` may be repeated now. The request is
     /// probably lost if the node has answered a later one. Otherwise the repeat counts as a probe.
     pub(crate) fn may_repeat(&mut self, node: NodeId, sent: Mono) -> bool {
-        let (pace, now) = (self.latency.pace.nodes.entry(node).or_default(), self.now.mono);
+        let (pace, now) = (self.latency.pace.nodes.entry(number(node)).or_default(), self.now.mono);
         if pace.answered > sent {
             return true;
         }
@@ -222,6 +233,11 @@ impl Context<'_> {
     pub(crate) fn recheck_at(&self) -> Mono {
         self.now.mono.plus_ms(RECHECK_MS)
     }
+}
+
+/// The id of a node as a number, which is quicker to compare than its bytes.
+fn number(node: NodeId) -> u128 {
+    u128::from_le_bytes(node.0)
 }
 
 fn is_prompt(since: Mono, now: Mono) -> bool {

@@ -4,16 +4,16 @@
 //! that fires a little early, and stays there. When the timer fires, an alarm that is not due yet
 //! moves to a later one. No alarm rings early or late.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use crate::time::Mono;
 
 /// How much earlier a timer may fire than an alarm that joins it, in microseconds.
 const SHARING_US: u64 = 32_000;
 
-/// The ids of the alarms to look at, by time.
+/// The ids of the alarms to look at, sorted by time. Sharing keeps the timers few.
 #[derive(Debug, Default)]
-pub(super) struct Timers<Id>(BTreeMap<Mono, Vec<Id>>);
+pub(super) struct Timers<Id>(VecDeque<(Mono, Vec<Id>)>);
 
 /// When one log or request wants to run.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Alarm {
 
 impl<Id: PartialEq> Timers<Id> {
     pub(super) fn deadline(&self) -> Option<Mono> {
-        self.0.first_key_value().map(|(at, _)| *at)
+        self.0.front().map(|(at, _)| *at)
     }
 
     /// Sets an alarm, and with `None` cancels it.
@@ -40,17 +40,19 @@ impl<Id: PartialEq> Timers<Id> {
         } else if was_set
             && due.is_none()
             && !alarm.is_shared
-            && let Some(timer) =
-                alarm.timer.take_if(|at| self.0.get(at).is_some_and(|ids| *ids == [id]))
+            && let Some(timer) = alarm.timer
+            && let Ok(place) = self.0.binary_search_by_key(&timer, |(at, _)| *at)
+            && self.0[place].1 == [id]
         {
             // Nothing shares the timer, which would wake an idle shard for nothing.
-            self.0.remove(&timer);
+            self.0.remove(place);
+            alarm.timer = None;
         }
     }
 
     /// Takes the ids of a timer that has fired. Pass those that still exist to [`Self::rings`].
     pub(super) fn take_fired(&mut self, now: Mono) -> Option<Vec<Id>> {
-        Some(self.0.first_entry().filter(|timer| *timer.key() <= now)?.remove())
+        self.0.pop_front_if(|(at, _)| *at <= now).map(|(_, ids)| ids)
     }
 
     /// Returns whether an alarm is due, and then cancels it.
@@ -72,16 +74,15 @@ impl<Id: PartialEq> Timers<Id> {
     fn join(&mut self, id: Id, due: Mono, now: Mono) -> (Mono, bool) {
         // An alarm that is nearly due gets its exact time, or it would move again and again.
         let earliest = Mono(due.0.saturating_sub(SHARING_US));
-        if earliest > now
-            && let Some((&at, ids)) = self.0.range_mut(..=due).next_back()
-            && at >= earliest
+        let place = self.0.partition_point(|(at, _)| *at <= due);
+        if let Some((at, ids)) = place.checked_sub(1).and_then(|last| self.0.get_mut(last))
+            && (*at == due || earliest > now && *at >= earliest)
         {
             ids.push(id);
-            return (at, true);
+            return (*at, true);
         }
-        let ids = self.0.entry(due).or_default();
-        ids.push(id);
-        (due, ids.len() > 1)
+        self.0.insert(place, (due, vec![id]));
+        (due, false)
     }
 }
 
