@@ -125,7 +125,11 @@ impl Leader {
 
     /// When to call [`Leader::advance`] again if no message arrives.
     pub(super) fn deadline(&self, has_primary: bool) -> Option<Mono> {
-        let sweep = (has_primary || !self.is_idle()).then_some(self.next_sweep);
+        let sweep = (has_primary || !self.is_idle()).then(|| {
+            // A request that was proposed cannot be refused any more, so its expiry is not urgent.
+            let slack_ms = if self.requests.len() == 0 { self.proposer.slack_ms() } else { 0 };
+            self.next_sweep.plus_ms(slack_ms)
+        });
         let broadcast = self.proposer.deadline(has_primary);
         earliest([sweep, broadcast, self.requests.blocked.deadline()])
     }

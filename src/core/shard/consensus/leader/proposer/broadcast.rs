@@ -21,6 +21,8 @@ const RESEND_MS: u64 = 100;
 /// `RESEND_KEYS_PER_MS` keys.
 const RESEND_BYTES_PER_MS: usize = 16 * 1024;
 const RESEND_KEYS_PER_MS: usize = 50;
+/// The longest that load postpones the first poll for an entry, in milliseconds.
+const SLACK_MS_MAX: u64 = 200;
 /// Answers to this many of the last broadcasts are timed.
 const TIMED_BROADCASTS: usize = 4;
 
@@ -31,6 +33,8 @@ pub(crate) struct Broadcaster {
     /// When news is to be sent, or a campaign asks again.
     due: Option<Mono>,
     next_poll: Option<Mono>,
+    /// How much load has postponed that poll, in milliseconds.
+    pub(super) slack_ms: u64,
     /// `None` until the ballot has sent something.
     pub(super) polls: Option<Polls>,
     /// When the last broadcasts left, the newest first; `None` if one had to wait for the disk.
@@ -72,6 +76,7 @@ impl Broadcaster {
             serial: 0,
             due: None,
             next_poll: None,
+            slack_ms: 0,
             polls: None,
             sent: [None; TIMED_BROADCASTS],
             next_heartbeat: now,
@@ -129,7 +134,7 @@ impl Broadcaster {
         content: Content<'_>,
         activity: Activity,
     ) {
-        let ((entry, phase, round), now) = (content, env.now());
+        let ((entry, phase, _), now) = (content, env.now());
         // A newer entry implies the decision, so it makes the notice unnecessary.
         if let Some(id) = self.notice.take().filter(|_| phase == Phase::Decided) {
             let (view, me) = (env.cx.view, env.me);
@@ -152,9 +157,9 @@ impl Broadcaster {
                 && member.applied >= entry.head.last.seq
         };
         if activity == Activity::AwaitingReplicas {
-            // A poll may repeat the offer.
-            let work_ms = (round.offer().map_or(0, Offer::key_count) / RESEND_KEYS_PER_MS) as u64;
-            self.next_poll.get_or_insert(now.plus_ms(POLL_MS + env.round_trip_ms() + work_ms));
+            if self.next_poll.is_none() {
+                self.schedule_poll(env, content);
+            }
         } else if self.next_poll.is_some()
             && !env.quorums.has_primary
             && env.quorums.members().all(is_up_to_date)
@@ -162,6 +167,19 @@ impl Broadcaster {
             // A poll would cost a quiet log one more round trip per write.
             self.next_poll = None;
         }
+    }
+
+    fn schedule_poll(&mut self, env: &Env<'_, '_>, (_, phase, round): Content<'_>) {
+        // A poll may repeat the offer.
+        let work_ms = (round.offer().map_or(0, Offer::key_count) / RESEND_KEYS_PER_MS) as u64;
+        // A busy shard would wake each of its leaders only to find that the silence is excused.
+        self.slack_ms = if phase == Phase::Proposed && !env.quorums.has_primary {
+            (2 * env.cx.common_delay_ms(Work::Vote)).saturating_sub(POLL_MS).min(SLACK_MS_MAX)
+        } else {
+            0
+        };
+        let wait_ms = POLL_MS + env.round_trip_ms() + work_ms + self.slack_ms;
+        self.next_poll = Some(env.now().plus_ms(wait_ms));
     }
 
     fn poll(&mut self, env: &mut Env<'_, '_>, term: &mut Term, content: Content<'_>) {

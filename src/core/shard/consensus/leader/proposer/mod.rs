@@ -325,6 +325,11 @@ impl Proposer {
         self.broadcaster.deadline(has_primary && self.phase().is_some())
     }
 
+    /// How much longer than usual load lets the entry in flight take, in milliseconds.
+    pub(super) fn slack_ms(&self) -> u64 {
+        if self.phase() == Some(Phase::Proposed) { self.broadcaster.slack_ms } else { 0 }
+    }
+
     /// The phase of the newest entry, or `None` during a campaign.
     pub(super) fn phase(&self) -> Option<Phase> {
         if let Stage::Leading(_, phase) = self.stage { Some(phase) } else { None }
