@@ -37,6 +37,8 @@ pub(crate) struct Acceptor {
     ticket: u64,
     /// When this acceptor accepted its entry, or read its record.
     voted_at: Mono,
+    /// Whether the record has yet to say that the replica has guards.
+    owes_guard_note: bool,
 }
 
 impl Acceptor {
@@ -54,7 +56,7 @@ impl Acceptor {
         };
         let is_corrupt = found.is_none();
         let (state, ticket) = (found.unwrap_or_default(), env.cx.random.random());
-        let mut acceptor = Self { state, ticket, voted_at: env.now() };
+        let mut acceptor = Self { state, ticket, voted_at: env.now(), owes_guard_note: false };
         if planted(Bug::LogPromiseVolatile) {
             acceptor.state.promised = Ballot::default();
         }
@@ -115,9 +117,17 @@ impl Acceptor {
 
     /// Records that a restart may make this replica forget a guard.
     pub(crate) fn note_guard(&mut self, env: &mut Env<'_, '_>) {
-        if !self.state.has_guards && env.quorums.recovers_guards() {
-            self.state.has_guards = true;
+        self.expect_guard(env);
+        if self.owes_guard_note {
             self.store(env);
+        }
+    }
+
+    /// Lets the next write of the record carry that note. The caller must call `note_guard` before
+    /// the replica sends anything that relies on the guard.
+    pub(crate) fn expect_guard(&mut self, env: &Env<'_, '_>) {
+        if !self.state.has_guards && env.quorums.recovers_guards() {
+            (self.state.has_guards, self.owes_guard_note) = (true, true);
         }
     }
 
@@ -178,12 +188,13 @@ impl Acceptor {
     }
 
     /// Writes the record. Everything that this replica sends afterwards waits for the sync.
-    pub(crate) fn store(&self, env: &mut Env<'_, '_>) {
+    pub(crate) fn store(&mut self, env: &mut Env<'_, '_>) {
         self.store_with(env, Records::new());
     }
 
     /// Like `store`, but in one put with `records`.
-    fn store_with(&self, env: &mut Env<'_, '_>, mut records: Records) {
+    fn store_with(&mut self, env: &mut Env<'_, '_>, mut records: Records) {
+        self.owes_guard_note = false;
         let (partition, token) = (env.partition, env.tokens().0);
         let record = if let Some(bytes_min) = env.value_bytes_min() {
             let (state, values) = self.state.encode(bytes_min);

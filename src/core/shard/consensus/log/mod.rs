@@ -635,6 +635,12 @@ impl Replica {
             let offered = basis.iter().flat_map(|basis| &basis.keys).map(|read| &read.key);
             let index = append.head.id.index + u64::from(append.phase == Phase::Decided);
             owned.guard(GuardId { ballot: append.ballot, number }, index, read.chain(offered));
+            if append.entry.is_some() {
+                // The note shares the record of the vote, which is reported later in this run.
+                self.acceptor.expect_guard(env);
+                self.on_append(env, from, append, basis);
+                return self.acceptor.note_guard(env);
+            }
             self.acceptor.note_guard(env);
         }
         self.on_append(env, from, append, basis);
