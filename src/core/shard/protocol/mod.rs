@@ -13,6 +13,7 @@ pub(crate) mod ledger;
 pub(crate) mod listing;
 pub mod message;
 pub(crate) mod owners;
+pub(crate) mod packer;
 pub(crate) mod relay;
 pub(crate) mod ring;
 mod scripts;

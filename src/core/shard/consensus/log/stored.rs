@@ -22,6 +22,7 @@ use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::COLLECTION_PAGE_BYTES;
 use crate::shard::protocol::consensus::{Ballot, EntryId, Head, LogEntry, Vote, Window};
+use crate::shard::protocol::packer::pack;
 use crate::shard::protocol::{ReplicaItem, encode};
 use crate::shard::replica::StoredVote;
 use crate::shard::view::ShardView;
@@ -109,18 +110,21 @@ pub(crate) fn value_bytes_min(view: &ShardView, page_bytes: Option<usize>) -> Op
 impl Writer {
     fn log_entry(&mut self, LogEntry { head, items, adds }: &LogEntry) {
         let Head { id, parent, before, last, window } = head;
-        self.id(id);
-        self.flag(parent.is_some());
+        self.ballot(&id.ballot);
+        pack::<16>(&mut self.bytes, |out| {
+            out.varint(id.index).byte(parent.is_some());
+        });
         if let Some(parent) = parent {
-            self.id(parent);
+            self.ballot(&parent.ballot);
         }
-        self.dot(*before);
-        self.dot(*last);
-        self.varint(window.oldest);
-        self.varint(window.next);
-        self.u64(window.forgotten_ms);
-        self.u64(window.newest_ms);
-        self.count(items.len());
+        pack::<96>(&mut self.bytes, |out| {
+            if let Some(parent) = parent {
+                out.varint(parent.index);
+            }
+            out.u64(before.actor.0).varint(before.seq).u64(last.actor.0).varint(last.seq);
+            out.varint(window.oldest).varint(window.next);
+            out.u64(window.forgotten_ms).u64(window.newest_ms).varint(items.len() as u64);
+        });
         for item in items {
             self.item(item);
         }
@@ -128,8 +132,9 @@ impl Writer {
     }
 
     fn item(&mut self, ReplicaItem { key, object, dots, stamp }: &ReplicaItem) {
-        self.u64(key.token.0);
-        self.varint(key.bucket.0.into());
+        pack::<32>(&mut self.bytes, |out| {
+            out.u64(key.token.0).varint(key.bucket.0.into()).varint(key.bytes.len() as u64);
+        });
         self.slice(&key.bytes);
         self.count(object.entries.len());
         for entry in &object.entries {
@@ -137,40 +142,30 @@ impl Writer {
             // no token keeps them inline.
             self.sibling(entry, (!dots.is_empty()).then_some(key.token));
         }
-        self.count(object.ctx.len());
-        for (actor, seq) in object.ctx.iter() {
-            self.dot(Dot { actor, seq });
-        }
-        self.count(dots.len());
-        for &dot in dots {
-            self.dot(dot);
-        }
+        self.dots(object.ctx.iter().map(|(actor, seq)| Dot { actor, seq }));
+        self.dots(dots.iter().copied());
         self.flag(stamp.is_some());
         if let Some(stamp) = stamp {
-            self.bytes.extend_from_slice(&encode(stamp));
+            self.slice(&encode(stamp));
         }
     }
 
     fn sibling(&mut self, entry: &Entry, token: Option<Token>) {
         let Entry { dot, hlc, expiry_ms, rid, tag, path, payload } = entry;
-        self.dot(*dot);
-        self.u64(hlc.0);
-        self.varint(*expiry_ms);
-        self.u64(*rid);
-        self.bytes.push(*tag);
+        pack::<64>(&mut self.bytes, |out| {
+            out.u64(dot.actor.0).varint(dot.seq).u64(hlc.0).varint(*expiry_ms);
+            out.u64(*rid).byte(*tag).varint(path.len() as u64);
+        });
         self.slice(path);
         let shared = token.filter(|_| payload.len() >= self.value_bytes_min && !entry.is_part());
         self.flag(shared.is_none());
-        let Some(token) = shared else { return self.slice(payload) };
+        let Some(token) = shared else {
+            self.count(payload.len());
+            return self.slice(payload);
+        };
         let seq = StoredVote::DOT.seq + 1 + self.values.len() as u64;
         let value = Entry::register(Dot { seq, ..StoredVote::DOT }, *hlc, payload.clone());
         self.values.push(Entry { rid: token.0, ..value });
-    }
-
-    #[inline]
-    fn id(&mut self, id: &EntryId) {
-        self.ballot(&id.ballot);
-        self.varint(id.index);
     }
 
     #[inline]
@@ -182,22 +177,22 @@ impl Writer {
         }
     }
 
-    fn whole_ballot(&mut self, ballot: &Ballot) {
-        self.varint(ballot.epoch);
-        self.varint(ballot.round);
-        self.bytes.extend_from_slice(&ballot.node.0);
-        self.varint(ballot.incarnation.into());
+    fn whole_ballot(&mut self, Ballot { epoch, round, node, incarnation }: &Ballot) {
+        pack::<48>(&mut self.bytes, |out| {
+            out.varint(*epoch).varint(*round).prefix(node.0, 16).varint((*incarnation).into());
+        });
     }
 
-    #[inline]
-    fn dot(&mut self, dot: Dot) {
-        self.u64(dot.actor.0);
-        self.varint(dot.seq);
+    fn dots(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
+        self.count(dots.len());
+        for dot in dots {
+            self.bytes.extend_from_slice(&dot.actor.0.to_le_bytes());
+            self.varint(dot.seq);
+        }
     }
 
     #[inline]
     fn slice(&mut self, bytes: &[u8]) {
-        self.count(bytes.len());
         if !bytes.is_empty() {
             self.bytes.extend_from_slice(bytes);
         }
@@ -214,11 +209,6 @@ impl Writer {
             Ok(byte @ ..0x80) => self.bytes.push(byte),
             Ok(_) | Err(_) => crate::encoding::put_varint(&mut self.bytes, number),
         }
-    }
-
-    #[inline]
-    fn u64(&mut self, number: u64) {
-        self.bytes.extend_from_slice(&number.to_le_bytes());
     }
 
     #[inline]
