@@ -52,7 +52,7 @@ impl Encoder {
         Self { bytes: Vec::with_capacity(bytes), ballot: Ballot::default() }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn array<const N: usize>(&mut self, bytes: [u8; N]) {
         self.bytes.extend_from_slice(&bytes);
     }
@@ -63,6 +63,7 @@ impl Encoder {
         self
     }
 
+    #[inline]
     pub(super) fn list(&mut self, elements: &[impl Field]) {
         self.put(&elements.len());
         for element in elements {
@@ -83,6 +84,13 @@ impl Encoder {
         let length = u32::try_from(self.bytes.len() - start).unwrap_or(u32::MAX);
         let place = self.bytes.get_mut(start - 4..start).expect("it was reserved");
         place.copy_from_slice(&length.to_le_bytes());
+    }
+
+    #[cold]
+    fn new_ballot(&mut self, ballot: &Ballot) {
+        self.ballot = *ballot;
+        let Ballot { epoch, round, node, incarnation } = ballot;
+        self.put(epoch).put(round).put(node).put(incarnation);
     }
 
     fn long_number(&mut self, number: u64) {
@@ -132,14 +140,14 @@ impl<'a> Decoder<'a> {
     }
 
     /// Fails unless a condition holds. After a failure, every field reads as zero.
-    #[inline]
+    #[inline(always)]
     pub(super) fn require(&mut self, holds: bool) {
         if !holds {
             (self.rest, self.has_failed) = (&[], true);
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn array<const N: usize>(&mut self) -> [u8; N] {
         let Some((bytes, rest)) = self.rest.split_first_chunk() else {
             self.require(false);
@@ -149,18 +157,17 @@ impl<'a> Decoder<'a> {
         *bytes
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn take<T: Field>(&mut self) -> T {
         T::take(self)
     }
 
-    /// Reads `count` elements of a list.
-    #[inline]
-    pub(super) fn repeat(&mut self, mut count: usize, mut take: impl FnMut(&mut Self)) {
-        while count > 0 && !self.has_failed {
-            take(self);
-            count -= 1;
-        }
+    /// Counts down the elements that are `left` of a list. Returns whether to read another.
+    #[inline(always)]
+    pub(super) fn has_next(&self, left: &mut usize) -> bool {
+        let has_next = *left > 0 && !self.has_failed;
+        *left -= usize::from(has_next);
+        has_next
     }
 
     pub(super) fn postcard<T: DeserializeOwned>(&mut self) -> Option<T> {
@@ -184,11 +191,13 @@ impl<'a> Decoder<'a> {
         value
     }
 
+    #[inline(always)]
     fn slice(&mut self, length: usize) -> &'a [u8] {
         self.require(length <= self.rest.len());
         self.rest.split_off(..length).unwrap_or_default()
     }
 
+    #[inline(always)]
     fn long_number(&mut self, tag: u8) -> u64 {
         match tag {
             TWO_BYTES => u16::from_le_bytes(self.array()).into(),
@@ -204,7 +213,7 @@ impl Field for u8 {
         out.bytes.push(*self);
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         Self::from_le_bytes(input.array())
     }
@@ -216,7 +225,7 @@ impl Field for bool {
         out.put(&u8::from(*self));
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         let byte: u8 = input.take();
         input.require(byte <= 1);
@@ -233,7 +242,7 @@ impl Field for u64 {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         let first: u8 = input.take();
         if first < TWO_BYTES { first.into() } else { input.long_number(first) }
@@ -246,7 +255,7 @@ impl Field for usize {
         out.put(&u64::try_from(*self).expect("a length fits 64 bits"));
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         Self::try_from(input.take::<u64>()).unwrap_or(Self::MAX)
     }
@@ -258,7 +267,7 @@ impl Field for u32 {
         out.put(&u64::from(*self));
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         let number = Self::try_from(input.take::<u64>());
         input.require(number.is_ok());
@@ -275,7 +284,7 @@ impl Field for Bytes {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         match (input.take(), input.section) {
             (0, _) => Self::new(),
@@ -294,7 +303,7 @@ impl<T: Field> Field for Option<T> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         if input.take() { Some(input.take()) } else { None }
     }
@@ -305,11 +314,13 @@ impl<T: Field> Field for Vec<T> {
         out.list(self);
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
-        let count = input.take();
+        let mut count = input.take();
         let mut elements = Self::with_capacity(RESERVED_MAX.min(count));
-        input.repeat(count, |input| elements.push(input.take()));
+        while input.has_next(&mut count) {
+            elements.push(input.take());
+        }
         elements
     }
 }
@@ -319,11 +330,13 @@ impl<A: Array<Item: Field>> Field for SmallVec<A> {
         out.list(self.as_slice());
     }
 
-    #[inline]
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
-        let count = input.take();
+        let mut count = input.take();
         let mut elements = Self::with_capacity(RESERVED_MAX.min(count));
-        input.repeat(count, |input| elements.push(input.take()));
+        while input.has_next(&mut count) {
+            elements.push(input.take());
+        }
         elements
     }
 }
@@ -333,6 +346,7 @@ impl<T: Field> Field for Box<T> {
         T::put(self, out);
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         Self::new(input.take())
     }
@@ -343,6 +357,7 @@ impl<T: Field> Field for Arc<T> {
         T::put(self, out);
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         Self::new(input.take())
     }
@@ -353,6 +368,7 @@ impl<A: Field, B: Field> Field for (A, B) {
         out.put(&self.0).put(&self.1);
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         (input.take(), input.take())
     }
@@ -363,6 +379,7 @@ impl Field for NodeId {
         out.array(self.0);
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         Self(input.array())
     }
@@ -370,16 +387,16 @@ impl Field for NodeId {
 
 /// The logs of one leader nearly always have the same ballot.
 impl Field for Ballot {
+    #[inline]
     fn put(&self, out: &mut Encoder) {
         let is_new = *self != out.ballot;
         out.put(&is_new);
         if is_new {
-            out.ballot = *self;
-            let Self { epoch, round, node, incarnation } = self;
-            out.put(epoch).put(round).put(node).put(incarnation);
+            out.new_ballot(self);
         }
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         if input.take() {
             let (epoch, round) = input.take();

@@ -117,20 +117,17 @@ pub(super) fn take(input: &mut Decoder<'_>) -> Option<Box<Envelope>> {
             input.take(),
             Reply::Evaluated { written: input.take(), result: input.postcard()? },
         ),
-        APPEND => input.section(|input| match input.take() {
-            Some(basis) => Envelope::boxed(partition, Body::Offer(take_append(input), basis)),
-            None => Envelope::boxed(partition, Body::Append(take_append(input))),
-        }),
-        GUARDED => {
-            let number = input.take();
-            input.section(|input| {
-                let it = Abridged {
-                    basis: input.take(),
-                    append: take_append(input),
-                    omitted: Vec::new(),
-                };
-                Envelope::boxed(partition, Body::Guarded(number, it))
-            })
+        APPEND | GUARDED => {
+            let guard = (kind == GUARDED).then(|| input.take());
+            let (basis, append) = input.section(|input| (input.take(), take_append(input)));
+            let body = match (guard, basis) {
+                (Some(number), basis) => {
+                    Body::Guarded(number, Abridged { append, basis, omitted: Vec::new() })
+                }
+                (None, Some(basis)) => Body::Offer(append, basis),
+                (None, None) => Body::Append(append),
+            };
+            Envelope::boxed(partition, body)
         }
         VOTE => {
             let progress = FollowerProgress {
@@ -232,7 +229,7 @@ macro_rules! structures {
                 $(out.put(&self.$field);)+
             }
 
-            #[inline]
+            #[inline(always)]
             fn take(input: &mut Decoder<'_>) -> Self {
                 Self { $($field: input.take()),+ }
             }
@@ -268,7 +265,7 @@ macro_rules! wide_numbers {
                 out.array(self.0.to_le_bytes());
             }
 
-            #[inline]
+            #[inline(always)]
             fn take(input: &mut Decoder<'_>) -> Self {
                 Self(<$number>::from_le_bytes(input.array()))
             }
@@ -283,6 +280,7 @@ impl Field for Key {
         out.put(&self.token).put(&self.bucket.0).put(&self.bytes).array(self.mark.to_le_bytes());
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         let (token, bucket, bytes) = (input.take(), BucketId(input.take()), input.take());
         let mark = u64::from_le_bytes(input.array());
@@ -299,9 +297,12 @@ impl Field for VersionVector {
         }
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
-        let (count, mut vector) = (input.take(), Self::new());
-        input.repeat(count, |input| vector.raise_to(input.take()));
+        let (mut count, mut vector) = (input.take(), Self::new());
+        while input.has_next(&mut count) {
+            vector.raise_to(input.take());
+        }
         vector
     }
 }
@@ -315,6 +316,7 @@ impl Field for Phase {
         });
     }
 
+    #[inline(always)]
     fn take(input: &mut Decoder<'_>) -> Self {
         let phases = [Self::Establishing, Self::Proposed, Self::Decided];
         let phase = phases.get(usize::from(input.take::<u8>())).copied();
