@@ -6,9 +6,12 @@
     benches/operations.py --record BINARY     writes its rows of that file
 
 Three nodes with one shard and the smallest memory budget are filled, and then restarted under
-Callgrind, so the records come from the disk. Use --restart to compare with a binary whose scans
-fill its cache. Counts are summed over the nodes as in counts.py. They leave out recovery, and
-include the shards' timers. The machine must be idle, or the nodes time out and repeat their work.
+Callgrind, so the records come from the disk. Their caches hold about 15,000 records; use more keys
+than that to compare with a release whose scans fill the cache. Counts are summed over the nodes as
+in counts.py. They leave out a node's start, and include the shards' timers.
+
+Under Callgrind the nodes would time out and repeat their work, so slow_clock.c slows down their
+clocks too. That needs a C compiler. Raise --slowdown if the machine is busy.
 
 | operation | what happens | counted for each |
 | --- | --- | --- |
@@ -25,6 +28,7 @@ import json
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -35,24 +39,31 @@ sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from counts import BUDGETS, Row, callgrind, excesses, read_profile
-from harness import ErrorReply, Node, form, temporary_nodes, wait_for
+from harness import ErrorReply, Node, form, run, temporary_nodes, wait_for
 
 VALUE = "v" * 200
 FLAGS = ("--shards", 1, "--partitions", 16, "--memory-bytes", "64MiB")
-LEFT_OUT = ("*Control::step", "*::review_status", "*OpenWal::open")
+LEFT_OUT = ("*Control::step", "*::review_status", "*BlockingTask*::poll", "peerage::main")
 PIPELINE = 200
 TIMEOUT_SECONDS = 900
-# A node updates the counts of INFO once a second.
-POLL_SECONDS = 1.5
+POLL_SECONDS = 3
 # With the smallest memory budget, a node can name this many missed writes.
 NAMED_KEYS_MAX = 25_000
+
+
+def slow_clock(folder: Path, slowdown: int) -> list[str]:
+    """The command that runs a program whose clocks are slow from now on."""
+    source, library = Path(__file__).with_name("slow_clock.c"), folder / "slow_clock.so"
+    settings = (f"-DSLOWDOWN={slowdown}", f"-DORIGIN={int(time.time()) + 1}")
+    run("cc", "-O2", "-shared", "-fPIC", *settings, "-o", library, source, timeout=TIMEOUT_SECONDS)
+    return ["env", f"LD_PRELOAD={library}"]
 
 
 def send(node: Node, *commands: Sequence[object]) -> list[Any]:
     """Repeats a pipeline until it succeeds, since Valgrind makes the first use of any code slow."""
 
     def attempt() -> list[Any]:
-        with suppress(ErrorReply), node.connect() as connection:
+        with suppress(ErrorReply, OSError), node.connect() as connection:
             connection.socket.settimeout(TIMEOUT_SECONDS)
             return connection.pipeline(commands)
         return []
@@ -90,6 +101,7 @@ class Cluster:
 
     def __init__(self, nodes: list[Node], directory: Path, keys: int) -> None:
         self.nodes, self.members, self.directory, self.keys = (nodes, nodes[:3], directory, keys)
+        self.prefix: list[str] = []
 
     def living(self) -> list[Node]:
         return [node for node in self.nodes if node.was_started and node.process.poll() is None]
@@ -107,23 +119,31 @@ class Cluster:
         """A node's last profile stays empty until the node exits."""
         return [path for path in sorted(self.directory.iterdir()) if path.stat().st_size]
 
+    def cli(self, *words: object) -> None:
+        node = self.members[0]
+        run(*self.prefix, node.binary, *words, "--addr", node.addr, timeout=TIMEOUT_SECONDS)
+
     def settle(self, count: int) -> None:
-        self.members[0].cli("cluster", "wait", "--nodes", count, timeout=TIMEOUT_SECONDS)
+        self.cli("cluster", "wait", "--nodes", count)
 
     def start(self, *nodes: Node) -> None:
         for node in nodes:
             # Otherwise a busy shard starves the thread that answers the failure detectors.
-            node.prefix = [*callgrind(self.directory, LEFT_OUT), "--fair-sched=yes"]
+            node.prefix = [*self.prefix, *callgrind(self.directory, LEFT_OUT), "--fair-sched=yes"]
             node.start()
         for node in nodes:
-            node.wait_ready(TIMEOUT_SECONDS)
+            send(node, ("GET", "is the node ready"))
 
-    def restart(self) -> None:
-        nodes = self.living()
-        for node in nodes:
+    def fill(self, has_outage: bool) -> None:
+        """Writes the keys without Callgrind, and then stops the nodes."""
+        form(self.members)
+        write(self.members[0], range(self.keys))
+        wait_written(self.members, 3 * self.keys)
+        if has_outage:
+            self.members[2].stop()
+            write(self.members[0], range(0, self.keys, 4))
+        for node in self.living():
             node.stop()
-        self.start(*nodes)
-        self.settle(len(nodes))
 
     def bring_back(self, missed: int) -> int:
         self.begin()
@@ -133,19 +153,10 @@ class Cluster:
         return missed
 
     def catch_up(self) -> int:
-        first, second, third = self.members
-        form(self.members)
-        write(first, range(self.keys))
-        wait_written(self.members, 3 * self.keys)
-        third.stop()
-        write(first, missed := range(0, self.keys, 4))
-        first.stop()
-        second.stop()
-        self.start(first, second)
-        return self.bring_back(len(missed))
+        return self.bring_back(len(range(0, self.keys, 4)))
 
     def short_catch_up(self) -> int:
-        self.members[2].stop()
+        self.members[2].kill()
         write(self.members[0], missed := range(1, self.keys, 4)[:NAMED_KEYS_MAX])
         return self.bring_back(len(missed))
 
@@ -173,7 +184,7 @@ class Cluster:
     def remove(self) -> int:
         self.begin()
         leaving = self.nodes[3]
-        self.members[0].cli("cluster", "remove", leaving.name, "--yes", timeout=TIMEOUT_SECONDS)
+        self.cli("cluster", "remove", leaving.name, "--yes")
         leaving.process.wait(TIMEOUT_SECONDS)
         self.settle(3)
         return self.keys * 3 // 4
@@ -186,7 +197,7 @@ class Cluster:
         return self.keys
 
 
-# In the order in which they run. The first one creates the cluster.
+# In the order in which they run.
 OPERATIONS: dict[str, Callable[[Cluster], int]] = {
     "catch-up": Cluster.catch_up,
     "sparse SCAN": Cluster.scan,
@@ -198,17 +209,22 @@ OPERATIONS: dict[str, Callable[[Cluster], int]] = {
 
 
 def measure(binary: str, options: argparse.Namespace) -> Iterator[tuple[str, Row]]:
-    wanted = {"catch-up", *(options.only or OPERATIONS)}
-    if wanted & {"join", "remove"}:
-        wanted |= {"join", "remove"}
+    wanted = set(options.only or OPERATIONS)
+    if "remove" in wanted:
+        wanted.add("join")
     with (
         TemporaryDirectory() as path,
         temporary_nodes(4, *FLAGS, binary=binary, is_plain=True) as nodes,
     ):
         cluster = Cluster(nodes, Path(path), options.keys)
+        cluster.fill(has_outage="catch-up" in wanted)
+        cluster.prefix = slow_clock(nodes[0].folder, options.slowdown)
+        if "catch-up" in wanted:
+            cluster.start(*nodes[:2])
+        else:
+            cluster.start(*nodes[:3])
+            cluster.settle(3)
         for name in (name for name in OPERATIONS if name in wanted):
-            if options.restart and cluster.living():
-                cluster.restart()
             keys = OPERATIONS[name](cluster)
             cluster.dump()
             profiles = cluster.profiles()
@@ -223,15 +239,17 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("binaries", nargs="+", metavar="BINARY")
-    parser.add_argument("--keys", type=int, default=8000, help="the budgets are for the default")
+    parser.add_argument("--keys", type=int, default=10_000, help="the budgets are for the default")
     parser.add_argument("--only", action="append", choices=OPERATIONS, help="may be repeated")
-    parser.add_argument("--restart", action="store_true", help="empty the caches for each row")
+    parser.add_argument("--slowdown", type=int, default=5, help="of the nodes' clocks")
     parser.add_argument("--profiles", type=Path, help="a directory for Callgrind's files")
     parser.add_argument("--check", action="store_true", help="compare with the budgets")
     parser.add_argument("--record", action="store_true", help="make these counts the budgets")
     options = parser.parse_args()
     if options.keys < 1000:
         parser.error("--keys must be at least 1000")
+    if options.slowdown < 1:
+        parser.error("--slowdown must be at least 1")
     if not shutil.which("callgrind_control"):
         sys.exit("Valgrind is not installed")
     budgets, failures = json.loads(BUDGETS.read_text()), []
