@@ -196,12 +196,25 @@ impl Env<'_, '_> {
             return (Records::from_buf([record]), true);
         }
         let (mut found, mut waiting) = (SmallVec::<[_; 2]>::new(), 0);
+        let mut records = Records::new();
+        // A delete that is applied ahead of its turn leaves a tombstone, which must be purged later.
+        let keeps_order =
+            is_in_order && !entry.adds && entry.items.len() <= BATCH_KEYS_MAX && !has_pages(entry);
         let (earlier, later) = entry.items.split_at(self.resume_index(entry));
         for item in later.iter().chain(earlier) {
             if item.dots.iter().all(|&dot| self.owned().clock().contains(dot)) {
                 continue;
             }
+            if keeps_order
+                && found.is_empty()
+                && waiting == 0
+                && let Some(record) = self.merge_delete(item)
+            {
+                records.push(record);
+                continue;
+            }
             match self.stored(item, is_in_order) {
+                Fetch::Found(_) if keeps_order && waiting > 0 => {}
                 Fetch::Found(stored) => found.push((item, stored)),
                 Fetch::Waiting => {
                     self.wait_for(item.key.token);
@@ -226,7 +239,6 @@ impl Env<'_, '_> {
             self.client.finisher.watch(self.partition, self.cx.now.mono);
         }
         let absorb = if is_in_order && !is_part { serve::absorb_in_order } else { serve::absorb };
-        let mut records = Records::new();
         for (item, stored) in found {
             if let Some(entry) = item.object.winner() {
                 self.cx.clocks.hybrid.observe(entry.hlc, self.cx.now);
@@ -238,6 +250,19 @@ impl Env<'_, '_> {
         }
 
         (records, waiting == 0)
+    }
+
+    /// Applies the next event of the log, if it deletes a value that the index knows.
+    fn merge_delete(&mut self, item: &ReplicaItem) -> Option<Box<Record>> {
+        if !item.object.entries.is_empty()
+            || item.key.bucket.is_internal()
+            || self.has_snapshots()
+            || self.owned().undo.is_torn()
+        {
+            return None;
+        }
+        let stand_in = [Entry::register(self.sole_event(&item.key)?, Hlc(0), Bytes::new())];
+        self.cx.partitions.owned_mut(self.partition)?.absorb_successor(&stand_in, item)
     }
 
     /// Where the merge of a large entry has probably got to. Its records come from disk a few at a

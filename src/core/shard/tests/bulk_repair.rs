@@ -1,7 +1,7 @@
 //! Catching up and rebuilding move keys in bulk, and only a bounded number at a time.
 
 use super::harness::world::{Faults, World, put};
-use crate::api::{Cause, Consistency, Request, WriteContext};
+use crate::api::{Cause, Command, Consistency, Op, Request, WriteContext};
 use crate::hash::Key;
 use crate::shard::protocol::{Input, Message};
 
@@ -82,6 +82,26 @@ fn only_one_source_of_a_rebuild_names_the_keys() {
     cut(&mut world, &[]);
     assert_eq!(deliveries(&mut world).iter().flatten().map(named_keys).sum::<usize>(), 300);
     assert_holds(&mut world, 2, &keys, "old");
+}
+
+/// The records of a rebuild keep their contexts, so deleting them needs the disk.
+#[test]
+fn deleting_many_cold_keys_takes_one_record_for_each() {
+    let (mut world, keys) = (World::new(7, 3, 1, 3, 1, CALM), keys(60));
+    cut(&mut world, &[(0, 2), (1, 2)]);
+    write(&mut world, &keys, "old");
+    world.restart_rebuilding(2);
+    cut(&mut world, &[]);
+    world.run_until(world.now.mono.plus_ms(10_000));
+    let table = world.table(2, &keys[0]);
+    let before = table.log_len();
+    table.cold_percent = 50;
+    let op = Op::Conditional(Box::new(Command::DeleteMany { keys: keys.clone() }));
+    let request = Request { op, ..put(&keys[0], "", WriteContext::Known) };
+    assert!(world.call(0, request).has_written());
+    world.run_until(world.now.mono.plus_ms(10_000));
+    let records = world.table(2, &keys[0]).log_from(before).iter();
+    assert_eq!(records.filter(|(_, record)| keys.contains(&record.key)).count(), keys.len());
 }
 
 /// The two sources cannot reach each other, and each sends the values of some partitions.

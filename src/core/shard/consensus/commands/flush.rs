@@ -5,14 +5,17 @@ use crate::api::flush::DeleteOld;
 use crate::api::{Command, Fault, Reply};
 use crate::causality::Entry;
 use crate::marks::sometimes;
+use crate::redis::eval::Effect;
 
 const UNCHANGED: Reply = Reply::Unchanged { existed: true, shown: None };
 
 pub(super) fn delete_old(workspace: &mut Workspace, delete: &DeleteOld) -> Result<Reply, Fault> {
     let DeleteOld { keys, cutoff, reads_values } = delete;
     let mut doomed = Vec::with_capacity(keys.len());
+    let mut count = 0;
     for key in keys {
-        let entries = &workspace.object(key).entries;
+        let object = workspace.object(key);
+        let (entries, exists) = (&object.entries, object.live_winner(workspace.unix_ms).is_some());
         if !cutoff.covers(entries) {
             sometimes!("a flush met a key that was written after it began");
             if !reads_values {
@@ -27,10 +30,21 @@ pub(super) fn delete_old(workspace: &mut Workspace, delete: &DeleteOld) -> Resul
                 continue;
             }
         }
-        doomed.push(key.clone());
+        doomed.push(key);
+        count += u32::from(exists);
     }
     if doomed.is_empty() {
         return Ok(UNCHANGED);
     }
-    write(workspace, &Command::DeleteMany { keys: doomed }, false)
+    // Only the evaluator reports keyspace events.
+    if workspace.key_events.is_some() {
+        let keys = doomed.into_iter().cloned().collect();
+        return write(workspace, &Command::DeleteMany { keys }, false);
+    }
+    let delete = |key| (workspace.partition, workspace.apply(key, Effect::Delete));
+    Ok(Reply::BatchWritten {
+        count,
+        isolated: true,
+        events: doomed.into_iter().map(delete).collect(),
+    })
 }
