@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::causality::{Dot, NodeId, PartitionClock};
+use crate::causality::{ActorExt, Dot, NodeId, PartitionClock};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{DOT_LOG_BORROWED_MAX, REPLICA_SET_MAX};
 use crate::marks::sometimes;
@@ -74,6 +74,7 @@ pub(crate) struct Missing {
     pub(crate) changes: Vec<Change>,
     /// Number of logged events that the replica lacks, including those that may still be in flight.
     pub(crate) logged: u64,
+    pub(crate) in_flight: u64,
 }
 
 /// Events that changed one key, grouped as far as one `Replicate` item can carry them.
@@ -191,16 +192,48 @@ impl DotLog {
     /// The logged events that a replica with this clock lacks. Events newer than round `settled`
     /// are counted but not sent, because they are probably in flight.
     pub(crate) fn missing(&self, clock: &PartitionClock, settled: u32) -> Missing {
-        let mut logged = 0;
+        self.missing_up_to(clock, settled, usize::MAX)
+    }
+
+    /// Like `missing`, but only counts the events once it has found `keys_max` keys.
+    pub(crate) fn missing_up_to(
+        &self,
+        clock: &PartitionClock,
+        settled: u32,
+        keys_max: usize,
+    ) -> Missing {
+        self.select(clock, settled, |_, keys| keys < keys_max)
+    }
+
+    /// Like `missing`, but lists only the keys of which the replica lacks a write of the log.
+    pub(crate) fn missing_from_log(&self, clock: &PartitionClock, settled: u32) -> Missing {
+        let mut tokens = BTreeSet::new();
+        let is_lacked = |event: &&Event| event.dot.actor.is_log() && !clock.contains(event.dot);
+        tokens.extend(self.events.iter().filter(is_lacked).map(|event| event.key.token));
+        let mut missing = self.select(clock, settled, |token, _| tokens.contains(&token));
+        missing.changes.retain(|change| change.dots.iter().any(|dot| dot.actor.is_log()));
+        missing
+    }
+
+    /// `is_listed` gets the token of a missing event, and the number of keys that are listed.
+    fn select(
+        &self,
+        clock: &PartitionClock,
+        settled: u32,
+        is_listed: impl Fn(Token, usize) -> bool,
+    ) -> Missing {
+        let (mut logged, mut in_flight) = (0, 0);
         let mut changes: BTreeMap<&OwnedKey, Vec<Change>> = BTreeMap::new();
         for event in self.events.iter().filter(|event| !clock.contains(event.dot)) {
             logged += 1;
-            if event.round <= settled {
+            if event.round > settled {
+                in_flight += 1;
+            } else if is_listed(event.key.token, changes.len()) {
                 let is_old = event.round + FORWARDED_ID_ROUNDS < settled;
                 event.add_to(changes.entry(&event.key).or_default(), is_old);
             }
         }
-        Missing { changes: changes.into_values().flatten().collect(), logged }
+        Missing { changes: changes.into_values().flatten().collect(), logged, in_flight }
     }
 }
 
@@ -213,8 +246,7 @@ pub(crate) fn bit(replica: usize) -> ReplicaMask {
 impl Missing {
     /// How many of all the events that the replica `lacks` are no longer on their way.
     pub(crate) fn overdue(&self, lacks: u64) -> u64 {
-        let settled: usize = self.changes.iter().map(|change| change.dots.len()).sum();
-        settled as u64 + lacks.saturating_sub(self.logged)
+        lacks.max(self.logged) - self.in_flight
     }
 }
 
@@ -321,6 +353,15 @@ mod tests {
     }
 
     #[test]
+    fn events_that_are_not_listed_are_still_overdue() {
+        let log = log(100, &[record("a", 1, 0), record("b", 2, 0), record("c", 3, 0)]);
+        let first = log.missing_up_to(&clock(&[]), 0, 1);
+        assert_eq!((dots(&first), first.overdue(5)), (vec![vec![1]], 5));
+        let of_log = log.missing_from_log(&clock(&[]), 0);
+        assert_eq!((of_log.changes.len(), of_log.logged), (0, 3));
+    }
+
+    #[test]
     fn a_full_dot_log_evicts_its_oldest_events() {
         let events: Vec<Record> = (1..=5).map(|seq| record("k", seq, 0)).collect();
         let log = log(3, &events);
@@ -350,6 +391,6 @@ mod tests {
         let ids: Vec<u128> =
             of_k.iter().filter_map(|change| change.stamp).map(|stamp| stamp.id.0).collect();
         assert_eq!(ids, [7, 8]);
-        assert_eq!(dots(&Missing { changes: of_k, logged: 0 }), [vec![1, 3, 4], vec![5]]);
+        assert_eq!(dots(&Missing { changes: of_k, ..missing }), [vec![1, 3, 4], vec![5]]);
     }
 }

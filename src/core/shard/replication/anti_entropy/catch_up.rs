@@ -4,7 +4,7 @@
 use super::key_compare::Scope;
 use super::push::PushOp;
 use super::{AntiEntropy, Pair};
-use crate::causality::{ActorExt, PartitionClock};
+use crate::causality::PartitionClock;
 use crate::marks::sometimes;
 use crate::shard::calls::Context;
 use crate::shard::protocol::{Message, Seq};
@@ -65,12 +65,11 @@ impl AntiEntropy {
         let is_sending = self.pairs.get(&pair).is_some_and(|peer| peer.is_sending);
         let owned = cx.partitions.able_to(Duty::BeSource, partition);
         let Some(owned) = owned.filter(|_| !is_sending) else { return };
-        let mut missing = owned.dot_log.missing(theirs, cx.partitions.round);
+        // Plain writes can wait, and a full replica would refuse the rest together with them.
+        let missing = owned.dot_log.missing_from_log(theirs, cx.partitions.round);
         if theirs.lacks(owned.clock()) > missing.logged {
             cx.send(Seq(0), node, Message::CompareKeys { partition });
         }
-        // Plain writes can wait, and a full replica would refuse the rest together with them.
-        missing.changes.retain(|change| change.dots.iter().any(|dot| dot.actor.is_log()));
         if !missing.changes.is_empty() {
             self.pairs.entry(pair).or_default().is_sending = true;
             PushOp::begin(cx, self, pair, missing.changes);

@@ -126,7 +126,7 @@ pub(crate) struct KeyCompareOp {
     resume: Option<Mono>,
     /// The join of the other replicas' clocks when the first range was listed.
     known: PartitionClock,
-    /// The dots of the keys found on this replica.
+    /// The dots of the keys found on this replica that `known` lacks.
     held: PartitionClock,
     deadline: Mono,
 }
@@ -384,7 +384,7 @@ impl KeyCompareOp {
         if !source.is_complete {
             // A resumed copy first passes the keys that are already here, and then meets missing
             // ones.
-            let missing = source.items.keys().filter(|key| !mine.items.contains_key(key)).count();
+            let missing = source.items.iter().filter(|(key, _)| mine.get(key).is_none()).count();
             self.is_bulk =
                 self.may_be_bulk && !self.rebuilding.contains(&SOURCE) && 4 * missing >= listed;
             return;
@@ -395,8 +395,8 @@ impl KeyCompareOp {
                 let mut theirs = others.iter().flatten();
                 !theirs.any(|list| list.knows_more(&key, object, &self.known, &clock))
             };
-            if (self.is_delta || !mine.items.contains_key(&key))
-                && let Some(object) = source.items.get_mut(&key).filter(is_best)
+            if (self.is_delta || mine.get(&key).is_none())
+                && let Some(object) = source.get_mut(&key).filter(is_best)
             {
                 comparison.expect_copy(&key);
                 items.push(ReplicaItem::of_state(key, mem::take(object)));
@@ -520,7 +520,7 @@ impl KeyCompareOp {
         };
         let is_unknown = |object: &Object| object.dots().any(|dot| !self.known.contains(dot));
         let mut remains = self.rebuilding.iter().filter_map(|&index| self.lists[index].as_ref());
-        let is_orphan = |(key, object): (&Key, &Object)| {
+        let is_orphan = |(key, object): &(Key, Object)| {
             (owned.has_lost_context(key.token) || owned.unconfirmed.contains(key))
                 && is_unknown(object)
         };
@@ -536,7 +536,7 @@ impl KeyCompareOp {
                 .all(|node| self.replicas.contains(&node))
             && (mine.items.iter().any(is_orphan)
                 || lacks_claimed()
-                || remains.any(|list| list.items.values().any(is_unknown)));
+                || remains.any(|list| list.items.iter().any(|(_, object)| is_unknown(object))));
         if planted(ExtraBug::RebuildKeepsOrphans) {
             finds = false;
         }
@@ -550,7 +550,7 @@ impl KeyCompareOp {
         let range_end = self.range_end();
         let mut lists = self.lists.iter().flatten();
         let Some(mine) = lists.next() else { return };
-        let is_listed = |key: &&Key| range_end.is_none_or(|range_end| key.token < range_end);
+        let is_listed = |key: &Key| range_end.is_none_or(|range_end| key.token < range_end);
         // The bases that this replica will have once it adopts the other replicas' clocks.
         let mut clock = self.known.bases();
         let Some(owned) = cx.partitions.owned(self.partition) else { return };
@@ -563,11 +563,12 @@ impl KeyCompareOp {
         let held = mine.items.iter().filter(|(key, here)| is_listed(key) && differs(key, here));
         let absent = lists.clone().flat_map(|theirs| &theirs.items).filter(|(key, there)| {
             is_listed(key)
-                && !mine.items.contains_key(key)
+                && mine.get(key).is_none()
                 && (!there.entries.is_empty() || differs(key, &nothing))
         });
         let mut differing: BTreeSet<Key> = held.chain(absent).map(|(key, _)| key.clone()).collect();
-        mine.items.values().flat_map(Object::dots).for_each(|dot| self.held.add(dot));
+        let dots = mine.items.iter().flat_map(|(_, object)| object.dots());
+        dots.filter(|&dot| !self.known.contains(dot)).for_each(|dot| self.held.add(dot));
         // A member that is shown before its head has arrived would outlast a DEL.
         if self.only.is_none() && owned.may(Duty::BeSource) {
             self.chunks = differing.extract_if(.., |key| key.bucket == CHUNK_BUCKET).collect();
@@ -669,7 +670,7 @@ impl KeyCompareOp {
         // still hold it. With its dot named, the removal becomes an event, which anti-entropy
         // spreads.
         let listed = self.lists.iter().flatten().next().filter(|_| self.only.is_some());
-        let held = listed.and_then(|list| list.items.get(&key));
+        let held = listed.and_then(|list| list.get(&key));
         let stale =
             merging.seen.iter().filter(|&&dot| self.only.is_some() && object.supersedes(dot));
         let dots = held.into_iter().flat_map(Object::dots).chain(stale.copied()).collect();

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Pair;
+use super::push::KEYS_MAX;
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 
@@ -22,6 +23,13 @@ struct PeerPushes {
 }
 
 impl LargePushes {
+    /// How many missing keys are worth listing. While a large push would have to wait, it is enough
+    /// to know that it is large.
+    pub(super) fn keys_to_list(&self, node: NodeId) -> usize {
+        let has_room = self.0.get(&node).is_none_or(|peer| peer.running.len() < RUNNING_MAX);
+        if has_room { usize::MAX } else { KEYS_MAX + 1 }
+    }
+
     /// Whether a push may begin now. Otherwise its partition waits for a turn.
     pub(super) fn admit(&mut self, (partition, node): Pair) -> bool {
         let peer = self.0.entry(node).or_default();

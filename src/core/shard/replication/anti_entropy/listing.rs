@@ -1,7 +1,5 @@
 //! What the listings of a key comparison (`key_compare.rs`) show about the replicas' differences.
 
-use std::collections::BTreeMap;
-
 use crate::causality::{Dot, Object, PartitionClock, VersionVector};
 use crate::hash::{Key, Token};
 use crate::planted::{Bug, planted};
@@ -10,8 +8,8 @@ use crate::shard::protocol::listing::{AbridgedKey, Listing};
 /// One replica's listing of a range.
 #[derive(Debug)]
 pub(super) struct List {
-    /// Objects as stored (with stripped contexts), without values.
-    pub(super) items: BTreeMap<Key, Object>,
+    /// Objects as stored (with stripped contexts), without values, in key order.
+    pub(super) items: Vec<(Key, Object)>,
     /// The other keys, in the order of their ids.
     abridged: Vec<AbridgedKey>,
     /// The replica's clock when it listed this range. It covers the stripped contexts.
@@ -24,20 +22,35 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn new(listing: Listing, is_complete: bool) -> Self {
-        let Listing { items, mut abridged, known, next } = listing;
+        let Listing { mut items, mut abridged, known, next } = listing;
         abridged.sort_unstable_by_key(|key| key.id);
-        Self { items: items.into_iter().collect(), abridged, known, next, is_complete }
+        items.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        Self { items, abridged, known, next, is_complete }
     }
 
     pub(super) fn keys(&self) -> usize {
         self.items.len() + self.abridged.len()
     }
 
+    pub(super) fn get(&self, key: &Key) -> Option<&Object> {
+        Some(&self.items[self.position((key.token, key.mark))?].1)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut Object> {
+        self.position((key.token, key.mark)).map(|index| &mut self.items[index].1)
+    }
+
+    /// The index of the item with this token and fingerprint.
+    fn position(&self, (token, mark): (Token, u64)) -> Option<usize> {
+        let first = self.items.partition_point(|(key, _)| key.token < token);
+        let mut run = self.items[first..].iter().take_while(|(key, _)| key.token == token);
+        Some(first + run.position(|(key, _)| key.mark == mark)?)
+    }
+
     fn abridged_dots(&self, key: &Key) -> &[Dot] {
-        match self.abridged.binary_search_by_key(&(key.token, key.mark), |other| other.id) {
-            Ok(index) => &self.abridged[index].dots,
-            Err(_) => &[],
-        }
+        let first = self.abridged.partition_point(|other| other.id.0 < key.token);
+        let mut run = self.abridged[first..].iter().take_while(|other| other.id.0 == key.token);
+        run.find(|other| other.id.1 == key.mark).map_or(&[], |found| &found.dots)
     }
 
     /// Whether the listed replica holds a version of a key that the local replica lacks, has
@@ -56,7 +69,7 @@ impl List {
         if !abridged.is_empty() && here.dots().eq(abridged.iter().copied()) {
             return false;
         }
-        let there = self.items.get(key).unwrap_or(&nothing);
+        let there = self.get(key).unwrap_or(&nothing);
         let has = |object: &Object, dot: Dot| object.dots().any(|held| held == dot);
         let mut beyond = &there.ctx;
         if planted(Bug::ResidueNotCompared) {
@@ -78,11 +91,9 @@ impl List {
 
 /// The indexes of the lists that abridge a key before `end` whose name no list gives.
 pub(super) fn with_unnamed_keys(lists: &[Option<List>], end: Option<Token>) -> Vec<usize> {
-    let keys = lists.iter().flatten().flat_map(|list| list.items.keys());
-    let mut named: Vec<(Token, u64)> = keys.map(|key| (key.token, key.mark)).collect();
-    named.sort_unstable();
     let is_unnamed = |key: &AbridgedKey| {
-        end.is_none_or(|end| key.id.0 < end) && named.binary_search(&key.id).is_err()
+        end.is_none_or(|end| key.id.0 < end)
+            && lists.iter().flatten().all(|list| list.position(key.id).is_none())
     };
     let has_unnamed = |list: &List| list.abridged.iter().any(is_unnamed);
     (0..lists.len()).filter(|&index| lists[index].as_ref().is_some_and(has_unnamed)).collect()
@@ -103,7 +114,7 @@ pub(super) fn lost_removals<'a>(lists: &'a [&List]) -> impl Iterator<Item = &'a 
                 (object.ctx.covers(dot) || list.known.contains(dot))
                     && object.dots().all(|own| own != dot)
             };
-            let held = lists.iter().filter_map(|other| other.items.get(key));
+            let held = lists.iter().filter_map(|other| other.get(key));
             let abridged = lists.iter().flat_map(|other| other.abridged_dots(key)).copied();
             held.flat_map(Object::dots).chain(abridged).any(is_removed).then_some(key)
         })

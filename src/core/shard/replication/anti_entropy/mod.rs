@@ -552,7 +552,8 @@ impl AntiEntropy {
         owned.learn(member, theirs);
         peer_state.equal = None;
         peer_state.known = events.saturating_sub(they_lack);
-        let missing = owned.dot_log.missing(theirs, settled);
+        let keys_max = if is_remote { usize::MAX } else { self.large_pushes.keys_to_list(from) };
+        let missing = owned.dot_log.missing_up_to(theirs, settled, keys_max);
         peer_state.lag.reset(missing.overdue(they_lack), events);
         if they_lack <= missing.logged {
             owned.dot_log.mark_complete_for(member);

@@ -273,7 +273,7 @@ mod tests {
         let dots = (has + 1..=settled).map(|seq| Dot { actor: Actor(1), seq }).collect();
         let changes = vec![Change { key: Key::plain("k"), dots, stamp: None }];
         let lacks = settled - has + 5;
-        remote.on_clock(&clock, (lacks, &Missing { changes, logged: lacks }), now);
+        remote.on_clock(&clock, (lacks, &Missing { changes, logged: lacks, in_flight: 5 }), now);
     }
 
     #[test]
