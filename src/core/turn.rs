@@ -385,6 +385,11 @@ impl Worker {
         }
     }
 
+    /// Whether a requested read is one of a batch, as for a scan or a repair.
+    pub fn is_bulk_read(&self, id: ReadId) -> bool {
+        self.store.is_bulk_read(id)
+    }
+
     /// Handles the result of a disk read.
     pub fn on_read(&mut self, id: ReadId, result: Result<DiskDone, DiskError>) {
         if let Some(token) = self.store.on_read(id, result) {

@@ -2,6 +2,9 @@
 //!
 //! A record missing from a shard's cache is often in the page cache. The shard reads such a record
 //! itself if it is small, which is cheaper than two thread hand-overs.
+//!
+//! Scans and repairs queue hundreds of reads at once. Those take turns with the other reads, so a
+//! request never waits for a whole batch, and a batch finishes under any load.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
@@ -37,7 +40,10 @@ pub(crate) struct Readers {
 
 #[derive(Debug, Default)]
 struct Waiting {
-    reads: VecDeque<(ShardId, ReadRequest)>,
+    /// The single reads, and those of batches.
+    queues: [VecDeque<(ShardId, ReadRequest)>; 2],
+    /// The index of the queue whose turn it is.
+    turn: usize,
     /// Bytes that were read for a shard and that it has not taken yet.
     fetched: BTreeMap<ShardId, usize>,
 }
@@ -56,9 +62,9 @@ impl Readers {
     }
 
     /// Queues a read; the result goes to the shard's mailbox.
-    pub(crate) fn read(&self, shard: ShardId, request: ReadRequest) {
+    pub(crate) fn read(&self, shard: ShardId, request: ReadRequest, is_bulk: bool) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.reads.push_back((shard, request));
+        waiting.queues[usize::from(is_bulk)].push_back((shard, request));
         drop(waiting);
         self.wakeup.notify_one();
     }
@@ -102,12 +108,16 @@ impl Readers {
 }
 
 impl Waiting {
-    /// The oldest read whose shard has room for it.
+    /// The oldest read whose shard has room for it, from each queue in turn.
     fn next(&mut self) -> Option<(ShardId, ReadRequest)> {
-        let Self { reads, fetched } = self;
-        let has_room = |shard| fetched.get(shard).is_none_or(|&held| held < FETCHED_BYTES_MAX);
-        let index = reads.iter().position(|(shard, _)| has_room(shard))?;
-        reads.remove(index)
+        let Self { queues, turn, fetched } = self;
+        let has_room =
+            |shard: &ShardId| fetched.get(shard).is_none_or(|&held| held < FETCHED_BYTES_MAX);
+        [*turn, 1 - *turn].into_iter().find_map(|queue| {
+            let index = queues[queue].iter().position(|(shard, _)| has_room(shard))?;
+            *turn = 1 - queue;
+            queues[queue].remove(index)
+        })
     }
 }
 
@@ -138,13 +148,26 @@ mod tests {
     use super::*;
     use peerage_core::store::{FileName, ReadId};
 
+    fn request(id: u64) -> ReadRequest {
+        ReadRequest { id: ReadId(id), file: FileName::Segment(1), offset: 0, length: 1 }
+    }
+
+    #[test]
+    fn single_reads_take_turns_with_those_of_a_batch() {
+        let readers = Readers::default();
+        for id in 1..=6 {
+            readers.read(ShardId(0), request(id), id <= 4);
+        }
+        let mut waiting = readers.waiting.lock().unwrap();
+        let order = std::iter::from_fn(|| waiting.next()).map(|(_, request)| request.id.0);
+        assert_eq!(order.collect::<Vec<_>>(), [5, 1, 6, 2, 3, 4]);
+    }
+
     #[test]
     fn reads_pause_until_a_shard_takes_its_results() {
         let readers = Readers::default();
-        let request =
-            |id| ReadRequest { id: ReadId(id), file: FileName::Segment(1), offset: 0, length: 1 };
-        readers.read(ShardId(0), request(1));
-        readers.read(ShardId(1), request(2));
+        readers.read(ShardId(0), request(1), false);
+        readers.read(ShardId(1), request(2), false);
         readers.fetched(ShardId(0), FETCHED_BYTES_MAX);
         // The other shard is not held up by it.
         let next = || {

@@ -536,7 +536,7 @@ impl Shell {
                     self.shared.stats.metrics.cold_reads.increment();
                     worker.on_read(read.id, Ok(DiskDone::Bytes(bytes)));
                 }
-                None => self.shared.readers.read(self.id, read),
+                None => self.shared.readers.read(self.id, read, worker.is_bulk_read(read.id)),
             }
         }
     }

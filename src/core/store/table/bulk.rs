@@ -51,6 +51,7 @@ impl Store {
         values: bool,
     ) -> (usize, Option<Token>) {
         let (mut batch, mut count, mut bytes) = (Batch::default(), 0, 0);
+        batch.reads.reserve(entries.len());
         for &IndexEntry { token, place } in entries {
             if bytes >= BATCH_BYTES && token != entries[count - 1].token {
                 break;
@@ -73,11 +74,16 @@ impl Store {
         sometimes!("a walk read several records from disk at once", batch.reads.len() > 1);
         let first = ReadId(self.next_read);
         batch.records.reserve(batch.reads.len());
+        self.requested.reserve(batch.reads.len());
         for reading in &batch.reads {
             self.start_read(reading.place);
         }
         self.bulk.batches.insert(first, batch);
         (count, Some(token_of(first)))
+    }
+
+    pub(crate) fn is_bulk_read(&self, id: ReadId) -> bool {
+        !self.reading.contains_key(&id)
     }
 
     /// Returns the record's size on disk.
