@@ -155,9 +155,15 @@ impl Object {
     /// The dot of the only sibling, if that is a plain register without expiry and the context is
     /// empty.
     pub fn plain(&self) -> Option<Dot> {
+        self.plain_sibling().filter(|_| self.ctx.is_empty())
+    }
+
+    /// Like `plain`, but with any context.
+    #[inline]
+    pub(crate) fn plain_sibling(&self) -> Option<Dot> {
         let [entry] = self.entries.as_slice() else { return None };
         let is_plain = entry.expiry_ms == 0 && entry.tag == 0 && entry.path.is_empty();
-        (is_plain && self.ctx.is_empty()).then_some(entry.dot)
+        is_plain.then_some(entry.dot)
     }
 
     /// Whether the entries are parts of one convergent value, instead of conflicting siblings.

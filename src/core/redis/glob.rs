@@ -5,8 +5,6 @@
 //! recursive matcher takes exponential time for `*a*a*a*b`. Source: Baeza-Yates and Gonnet, "A New
 //! Approach to Text Searching", CACM 1992, with self-loops for the stars.
 
-use smallvec::SmallVec;
-
 /// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Glob {
@@ -50,15 +48,23 @@ impl Glob {
 
     /// Whether the pattern matches the whole of `text`.
     pub(crate) fn matches(&self, text: &[u8]) -> bool {
-        let words = self.stars.len();
-        let mut buffer = SmallVec::<[u64; 2]>::from_elem(0, words);
-        let states = buffer.as_mut_slice();
+        match self.stars.len() {
+            1 => self.run([0], text),
+            words => self.run(vec![0; words], text),
+        }
+    }
+
+    /// Generic, so that the states of a short pattern stay in a register.
+    fn run(&self, mut states: impl AsMut<[u64]>, text: &[u8]) -> bool {
+        let states = states.as_mut();
+        let words = states.len();
+        let (steps, stars) = (&self.steps[..256 * words], &self.stars[..words]);
         states[0] = 1;
         for &byte in text {
-            let step = &self.steps[usize::from(byte) * words..];
+            let step = &steps[usize::from(byte) * words..][..words];
             let mut carry = 0;
             let mut alive = 0;
-            for ((state, step), stars) in states.iter_mut().zip(step).zip(&self.stars) {
+            for ((state, step), stars) in states.iter_mut().zip(step).zip(stars) {
                 let led_on = *state & step;
                 *state = led_on << 1 | carry | *state & stars;
                 carry = led_on >> 63;

@@ -10,7 +10,7 @@ use crate::hash::{BucketId, Key, Token};
 use crate::seq::Seq;
 use crate::shard::replica::{IndexEntry, Lookup, Table};
 
-/// The records of the first batch. Batches then double, so a slow disk still shows early progress.
+/// The records of a scan's first batch. Batches then double, so a slow disk shows early progress.
 const BATCH_RECORDS_MIN: usize = 16;
 const BATCH_RECORDS_MAX: usize = 128;
 
@@ -48,7 +48,7 @@ impl Walk {
             position: (first <= last).then_some(first),
             last,
             selection,
-            batch_records: BATCH_RECORDS_MIN,
+            batch_records: selection.bucket.map_or(BATCH_RECORDS_MAX, |_| BATCH_RECORDS_MIN),
             loading: None,
             depends_on: Seq(0),
             abridger: None,
@@ -112,13 +112,13 @@ impl Walk {
             Some(loaded) => (loaded.last, 2 * BATCH_RECORDS_MAX),
             None => (self.last, self.next_batch(max)),
         };
-        let mut listed = Vec::new();
+        let mut listed = Vec::with_capacity(max);
         table.page(first, last, max, &mut listed);
         if listed.len() >= max {
             last = listed[listed.len() - 1].token;
         }
         let mut entries = listed.clone();
-        if let Some(bucket) = self.selection.bucket {
+        if let Some(bucket) = self.selection.bucket.filter(|_| loaded.is_none()) {
             entries.retain(|entry| !table.is_outside(entry, bucket));
         }
         if let Some(abridger) = &mut self.abridger {
@@ -162,8 +162,11 @@ impl Walk {
         let wanted = |bucket: BucketId, name: &[u8]| {
             selected.is_none_or(|selected| selected == bucket) && wanted(bucket, name)
         };
+        out.reserve(entries.len());
         for entry in entries {
-            let is_wanted = table.test_name(entry, &wanted);
+            let is_wanted = table
+                .test_name(entry, &wanted)
+                .or_else(|| table.is_outside(entry, selected?).then_some(false));
             if is_wanted == Some(false) {
                 continue;
             }

@@ -20,8 +20,12 @@ pub trait Table {
     fn cause(&mut self, key: &Key) -> Cause;
 
     /// The dot of a key's value, if the index knows without reading the record that `get` would
-    /// find a [plain](Object::plain) object. `None` implies nothing.
+    /// find a [plain](Object::plain) object, apart from a context that the partition's clock
+    /// covers. `None` implies nothing.
     fn plain_event(&mut self, key: &Key) -> Option<Dot>;
+
+    /// Tells the index what `plain_event` may return for a key that was read in this step.
+    fn learn_plain_event(&mut self, _key: &Key, _dot: Dot) {}
 
     /// Like `plain_event`, but the value may also be a collection that has no pages.
     fn sole_event(&mut self, key: &Key) -> Option<Dot> {

@@ -631,8 +631,8 @@ impl Store {
         let [recent, _] = &self.held;
         let (cache, arrived) = (&mut self.cache, &self.bulk.arrived);
         self.tail.find(place).or_else(|| {
-            let alone = recent.get(&place).or_else(|| cache.find(place));
-            alone.or_else(|| arrived.get(&place)).map(|record| (record, 0))
+            let pinned = arrived.get(&place).or_else(|| recent.get(&place));
+            pinned.or_else(|| cache.find(place)).map(|record| (record, 0))
         })
     }
 
@@ -826,6 +826,18 @@ impl Table for Store {
     fn sole_event(&mut self, key: &Key) -> Option<Dot> {
         let entry = self.intact_entry(key)?;
         self.index.event(entry)
+    }
+
+    fn learn_plain_event(&mut self, key: &Key, dot: Dot) {
+        if let Some(entry) = self.intact_entry(key)
+            && self.index.event(entry).is_none()
+            && !entry.has_ttl()
+            && self.values.held_by(entry).next().is_none()
+        {
+            let (known, hint) =
+                (self.index.with_event(entry, dot), self.index.position_hint(key.token));
+            self.index.change(key.token, entry.place, hint, |entry| *entry = known);
+        }
     }
 
     fn sole_version(&self, entry: &IndexEntry, excluded: &[BucketId]) -> Option<(u64, Dot)> {

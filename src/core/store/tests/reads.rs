@@ -120,3 +120,18 @@ fn a_batch_is_announced_once_leaves_out_what_does_not_verify_and_is_not_kept() {
     assert_eq!(store.take_reads().len(), 1, "the bad record is read again");
     assert!(matches!(store.read(&page[0]).0, Some((_, Lookup::Cold))));
 }
+
+#[test]
+fn a_dot_that_the_index_has_learned_lasts_until_the_next_put() {
+    let mut node = Node::start(config(1, 1 << 20), MemoryDisk::default(), 0);
+    let key = Key::plain("key");
+    node.put(&key, Some(b"a value"));
+    node.settle();
+    let mut node = node.restart();
+    let Lookup::Found(object) = node.get(&key) else { panic!("the key was recovered") };
+    assert_eq!(node.stores[0].plain_event(&key), None);
+    node.stores[0].learn_plain_event(&key, object.entries[0].dot);
+    assert_eq!(node.stores[0].plain_event(&key), Some(object.entries[0].dot));
+    node.put(&key, None);
+    assert_eq!(node.stores[0].plain_event(&key), None);
+}

@@ -39,7 +39,7 @@ pub(crate) mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Condition, Duty, Record};
+use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
 use crate::causality::{
     Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
@@ -257,6 +257,18 @@ impl Partition {
             State::Rebuilding => fill_from_siblings(stored),
         };
         self.compared(token, object)
+    }
+
+    /// Gives the index the dot of a plain value that was read in this step, so that replacing it
+    /// needs no second read. The index lacks the dots of records that were recovered or rebuilt.
+    pub(crate) fn index_if_plain(&self, table: &mut dyn Table, key: &Key, stored: &Object) {
+        if let Some(dot) = stored.plain_sibling()
+            && self.may(Duty::ServeReads)
+            && !key.bucket.is_internal()
+            && stored.ctx.iter().all(|(actor, seq)| seq <= self.clock.base_of(actor))
+        {
+            table.learn_plain_event(key, dot);
+        }
     }
 
     /// Adds the context that a running key comparison has established for this token.

@@ -329,10 +329,18 @@ impl ScanOp {
                 let fault = query.replicas.too_few_left(cx.view, query.quorum(cx.view));
                 return self.finish(cx, Some(fault));
             }
-            if self.take(cx.view, cx.now.unix_ms) {
+            if self.take(cx.view, cx.now.unix_ms) || self.is_drained(cx.now.mono) {
                 return self.finish(cx, None);
             }
         }
+    }
+
+    /// Whether only the rest of a large partition is left to ask for, and too little time for it.
+    fn is_drained(&self, now: Mono) -> bool {
+        now >= self.drains_at
+            && self.reached.block() != self.scan.cursor
+            && self.ranges.len() == 1
+            && self.ranges[0].round > 0
     }
 
     /// Opens partitions until the window is full.

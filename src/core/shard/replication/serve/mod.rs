@@ -359,6 +359,7 @@ pub(crate) fn read_local(
         return Local::Answer(ReadAnswer::Object(stored), depends_on);
     }
     if full_up_to == 0 || full_up_to == OUTLINE_ONLY && stored.outline_suffices() {
+        owned.index_if_plain(cx.table, key, &stored);
         stored
             .entries
             .iter_mut()

@@ -307,7 +307,10 @@ impl Page {
             self.depends_on = cx.partitions.owned(self.partition).expect("it stays owned").newest();
         }
         let has_rounds = cx.view.supports(Capability::NamedRounds);
-        self.items.reserve(found.len());
+        if self.items.is_empty() && !found.is_empty() {
+            let is_dense = 2 * found.len() > self.examined && self.walk.position().is_some();
+            self.items.reserve(if is_dense { self.limit } else { found.len() });
+        }
         for (key, lookup) in found {
             if self.is_full() && self.items.last().is_some_and(|(last, _)| last.token != key.token)
             {
@@ -317,6 +320,8 @@ impl Page {
                 on_corrupt_record(cx, self, key.token)?;
                 continue;
             };
+            let owned = cx.partitions.owned(self.partition).expect("it stays owned");
+            owned.index_if_plain(cx.table, &key, &stored);
             if self.filter.of == PageOf::Conflicts && stored.visible_count() <= 1 {
                 continue;
             }
@@ -326,7 +331,6 @@ impl Page {
                 self.bytes += bytes;
                 continue;
             }
-            let owned = cx.partitions.owned(self.partition).expect("it stays owned");
             let object = self.filter.prepare(owned, key.token, stored, has_rounds);
             let payloads: usize = object.entries.iter().map(Entry::bytes).sum();
             let context = object.ctx.len() * CONTEXT_ENTRY_BYTES;

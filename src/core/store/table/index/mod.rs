@@ -104,6 +104,8 @@ pub(in crate::store) struct Index {
     actors: Vec<Actor>,
     /// The numbers by which entries name the buckets of their keys.
     bucket_numbers: BTreeMap<BucketId, u64>,
+    /// Those buckets in the order of their numbers, which start at 1.
+    numbered_buckets: Vec<BucketId>,
 }
 
 /// A part of the ring.
@@ -194,6 +196,7 @@ impl Default for Index {
             entries: 0,
             actors: Vec::new(),
             bucket_numbers: BTreeMap::new(),
+            numbered_buckets: Vec::new(),
         }
     }
 }
@@ -435,28 +438,33 @@ impl Index {
     }
 
     /// Appends the entries of `from..=to` in token order. Stops after `max`, but never splits the
-    /// entries of one token.
+    /// entries of one token. Saves their positions, since lookups usually follow.
     pub(in crate::store) fn page(
-        &self,
+        &mut self,
         from: Token,
         to: Token,
         max: usize,
         out: &mut Vec<IndexEntry>,
     ) {
-        let (first, others) = self.regions[region(from)..].split_at(1);
-        let end = out.len() + max;
-        let entries = first[0].buckets[first[0].position(from)..]
-            .iter()
-            .chain(others.iter().flat_map(|region| &region.buckets))
-            .flat_map(|bucket| &bucket.entries)
-            .skip_while(|entry| entry.token < from)
-            .take_while(|entry| entry.token <= to);
-        for entry in entries {
-            let starts_token = out.last().is_none_or(|last| last.token != entry.token);
-            if out.len() >= end && starts_token {
-                return;
+        let (end, mut start) = (out.len() + max, self.search(from).1);
+        for region in &self.regions[region(from)..=region(from.max(to))] {
+            for (bucket, Bucket { entries, .. }) in
+                region.buckets.iter().enumerate().skip(start.bucket)
+            {
+                for (entry, &Entry { token, place, .. }) in
+                    entries.iter().enumerate().skip(start.entry)
+                {
+                    if token > to
+                        || out.len() >= end && out.last().is_none_or(|last| last.token != token)
+                    {
+                        return;
+                    }
+                    self.position_hint[hint_index(token)] = PositionHint { bucket, entry };
+                    out.push(IndexEntry { token, place: place.0 });
+                }
+                start.entry = 0;
             }
-            out.push(IndexEntry { token: entry.token, place: entry.place.0 });
+            start = PositionHint::default();
         }
     }
 

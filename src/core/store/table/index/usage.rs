@@ -11,7 +11,7 @@ use super::{EVENT_BITS, Entry, Index, region};
 use crate::causality::Dot;
 use crate::hash::{BucketId, Token};
 use crate::shard::{HandMove, IndexEntry};
-use crate::store::format::codec::to_u64;
+use crate::store::format::codec::{to_u64, to_usize};
 
 /// Bits of a bucket's number. 0 stands for all buckets for which no number was left.
 const BUCKET_BITS: u32 = 10;
@@ -51,7 +51,10 @@ impl Index {
         let next = to_u64(self.bucket_numbers.len()) + 1;
         let number = match self.bucket_numbers.get(&bucket) {
             Some(&number) => number,
-            None if next <= BUCKET_NUMBER_MAX => *self.bucket_numbers.entry(bucket).or_insert(next),
+            None if next <= BUCKET_NUMBER_MAX => {
+                self.numbered_buckets.push(bucket);
+                *self.bucket_numbers.entry(bucket).or_insert(next)
+            }
             None => 0,
         };
         entry.event.0 |= number << EVENT_BITS;
@@ -61,15 +64,15 @@ impl Index {
 
     /// The bucket of an entry's key, if that has a number.
     pub(in crate::store) fn key_bucket(&self, entry: Entry) -> Option<BucketId> {
-        let mut numbers = self.bucket_numbers.iter();
-        numbers.find_map(|(&bucket, &number)| (number == entry.bucket_number()).then_some(bucket))
+        self.numbered_buckets.get(to_usize(entry.bucket_number().checked_sub(1)?)).copied()
     }
 
     /// See [`Table::is_outside`](crate::shard::Table::is_outside).
     pub(in crate::store) fn is_outside(&self, entry: &IndexEntry, bucket: BucketId) -> bool {
-        let inside = [0, self.bucket_numbers.get(&bucket).copied().unwrap_or(0)];
         self.find(entry.token).iter().any(|it| {
-            it.place.0 == entry.place && !it.is_corrupt() && !inside.contains(&it.bucket_number())
+            it.place.0 == entry.place
+                && !it.is_corrupt()
+                && self.key_bucket(*it).is_some_and(|own| own != bucket)
         })
     }
 
@@ -80,9 +83,7 @@ impl Index {
         excluded: &[BucketId],
     ) -> Option<(u64, Dot)> {
         let &[found] = self.find(entry.token) else { return None };
-        let (dot, number) = (self.event(found)?, found.bucket_number());
-        let is_excluded = number == 0
-            || excluded.iter().any(|bucket| self.bucket_numbers.get(bucket) == Some(&number));
+        let (dot, is_excluded) = (self.event(found)?, excluded.contains(&self.key_bucket(found)?));
         (!is_excluded && !found.is_corrupt()).then_some((found.fingerprint(), dot))
     }
 
