@@ -197,7 +197,7 @@ impl Env<'_, '_> {
         }
         let (mut found, mut waiting) = (SmallVec::<[_; 2]>::new(), 0);
         let mut records = Records::new();
-        // A delete that is applied ahead of its turn leaves a tombstone, which must be purged later.
+        // A delete that is applied ahead of its turn leaves a tombstone to purge later.
         let keeps_order =
             is_in_order && !entry.adds && entry.items.len() <= BATCH_KEYS_MAX && !has_pages(entry);
         let (earlier, later) = entry.items.split_at(self.resume_index(entry));
