@@ -47,7 +47,7 @@ fn may_delete(env: &Env<'_, '_>, task: &Task) -> bool {
         EXPIRING.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes()))
     };
     let deletes = match task.command() {
-        Some(Command::Delete { .. } | Command::DeleteMany { .. }) => true,
+        Some(Command::Delete { .. } | Command::DeleteMany { .. } | Command::DeleteOld(_)) => true,
         Some(Command::Set { expiry, .. } | Command::Expire { expiry, .. }) => {
             matches!(expiry, Expiry::At(_) | Expiry::After(0))
         }

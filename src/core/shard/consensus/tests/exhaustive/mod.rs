@@ -73,6 +73,12 @@ fn two_plain_writes_and_a_logged_write_have_one_order() {
 }
 
 #[test]
+fn a_flush_uncovers_no_acknowledged_loser() {
+    let plan = Plan { routes: sized(&ROUTES, 2), ..PLAN };
+    check(&plan, &[&[Write::Set], &[Write::Set], &[Write::Flush]]);
+}
+
+#[test]
 fn a_plain_write_and_two_logged_writes_have_one_order() {
     let plan = Plan { before: Some(Write::Set), routes: sized(&ROUTES, 3), ..PLAN };
     check(&plan, &[&[Write::SetWithTtl], &[Write::Delete], sized(&LOGGED, 1)]);
@@ -96,8 +102,13 @@ fn the_check_finds_a_broken_rule() {
         ExtraBug::ReadIgnoresVote,
     ];
     assert_eq!(bugs.map(is_found), [true; 4]);
-    let writes = vec![Write::Set, Write::Set, Write::Delete];
-    let plan = Plan { writes, routes: &ROUTES[..2], ..PLAN };
-    let bug = Some(ExtraBug::RoundNotGuarded.into());
-    assert!(planted::with(bug, || counterexample(&plan)).is_some(), "a delete uncovers a loser");
+    for delete in [Write::Delete, Write::Flush] {
+        let writes = vec![Write::Set, Write::Set, delete];
+        let plan = Plan { writes, routes: &ROUTES[..2], ..PLAN };
+        let bug = Some(ExtraBug::RoundNotGuarded.into());
+        assert!(
+            planted::with(bug, || counterexample(&plan)).is_some(),
+            "{delete:?} uncovers a loser"
+        );
+    }
 }

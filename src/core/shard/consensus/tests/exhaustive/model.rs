@@ -10,6 +10,8 @@ pub(super) enum Write {
     Batch,
     Increment,
     Delete,
+    /// The delete of a flush that spares nothing.
+    Flush,
     SetIfAbsent,
     Swap,
     Expire,
@@ -46,6 +48,7 @@ impl Write {
             Self::SetWithTtl => ([Some(value), None], 0),
             Self::Increment => ([Some(old + 1), (now == later).then_some(old + 1)], old + 1),
             Self::Delete => ([None; 2], old),
+            Self::Flush => ([None; 2], 0),
             Self::SetIfAbsent if now.is_none() => (stored, 1),
             Self::SetIfAbsent => (register, 0),
             Self::Swap => (stored, old),

@@ -9,17 +9,18 @@
 
 use super::super::{counter, increment, pass};
 use super::model::{Call, History, Shown, Write};
+use crate::api::flush::DeleteOld;
 use crate::api::{
     BatchKind, Command, Condition, Consistency, Expiry, Item, OnlyIf, Op, Outcome, Reply, Request,
     WriteContext,
 };
-use crate::causality::{Object, reconcile};
+use crate::causality::{Cutoff, Object, reconcile};
 use crate::hash::{Key, PartitionId};
 use crate::shard::protocol::{Input, Message, Ticket};
 use crate::shard::replica::Keys;
 use crate::shard::replication::holds::delays_read;
 use crate::shard::tests::harness::world::{Faults, World, delete, expire, node_id, put};
-use crate::time::Mono;
+use crate::time::{Hlc, Mono};
 
 const TTL_MS: u64 = 3_600_000;
 /// Long enough for a node to finish what it does by itself, and shorter than any timer.
@@ -244,6 +245,11 @@ fn request(write: Write, value: u64) -> Request {
         }
         Write::Increment => increment(),
         Write::Delete => Request { previous: true, ..delete(&key) },
+        Write::Flush => {
+            let cutoff = Cutoff { time: Hlc(u64::MAX), ..Cutoff::default() };
+            let old = Box::new(DeleteOld { keys: vec![key], cutoff, reads_values: true });
+            Request::new(Op::Conditional(Box::new(Command::DeleteOld(old))))
+        }
         Write::SetIfAbsent => {
             let (expiry, condition) = (Expiry::Never, Condition::Absent);
             Request::new(Op::Conditional(Box::new(Command::Set { key, value, expiry, condition })))
