@@ -390,11 +390,11 @@ impl Replay {
                 count_live(live, draft.place);
                 let has_siblings = draft.state == State::Live;
                 if has_siblings {
-                    *parts.counts.entry((draft.partition, draft.bucket)).or_default() += 1;
+                    *parts.counts.get_mut(draft.partition, draft.bucket) += 1;
                 }
                 let mut entry = Entry::new(draft.token, draft.mark, draft.place, has_siblings);
                 if has_siblings && draft.may_expire {
-                    *parts.ttl_counts.entry((draft.partition, draft.bucket)).or_default() += 1;
+                    *parts.ttl_counts.get_mut(draft.partition, draft.bucket) += 1;
                     entry = entry.with_ttl();
                 }
                 if let Some(references) = self.references.remove(&draft.place)

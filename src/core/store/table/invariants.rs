@@ -86,7 +86,7 @@ impl Store {
             live += u64::from(entry.is_live());
             with_ttl += u64::from(entry.has_ttl());
         }
-        let counted: (u64, u64) = (self.counts.values().sum(), self.ttl_counts.values().sum());
+        let counted = (self.counts.total(), self.ttl_counts.total());
         // The bucket of a corrupt record may be unknown, and then its count cannot be corrected.
         let had_corruption = self.damaged_reads > 0 || !self.damaged_at_start.is_empty();
         findings.require(

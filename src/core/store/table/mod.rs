@@ -10,6 +10,7 @@
 mod budget;
 mod bulk;
 pub(super) mod clock_buffer;
+mod counts;
 pub(super) mod index;
 pub(super) mod invariants;
 mod outlines;
@@ -52,6 +53,7 @@ use crate::shard::{
 use budget::Budget;
 use bulk::BulkReads;
 use clock_buffer::ClockBuffer;
+use counts::KeyCounts;
 use index::{Entry, Index, PositionHint};
 use read_cache::Cache;
 use tail_cache::{Tail, tail_bytes};
@@ -63,9 +65,9 @@ use votes::{OpenVotes, PendingVotes};
 pub struct Store {
     index: Index,
     /// The number of keys with siblings, per partition and bucket.
-    counts: BTreeMap<(PartitionId, BucketId), u64>,
+    counts: KeyCounts,
     /// The number of those that have a TTL.
-    ttl_counts: BTreeMap<(PartitionId, BucketId), u64>,
+    ttl_counts: KeyCounts,
     /// Puts that are not durable yet, oldest first.
     pending: VecDeque<Pending>,
     /// The number of the oldest pending record.
@@ -179,8 +181,8 @@ struct Reading {
 pub(super) struct TableParts {
     pub(super) index: Index,
     pub(super) values: Values,
-    pub(super) counts: BTreeMap<(PartitionId, BucketId), u64>,
-    pub(super) ttl_counts: BTreeMap<(PartitionId, BucketId), u64>,
+    pub(super) counts: KeyCounts,
+    pub(super) ttl_counts: KeyCounts,
     pub(super) clocks: Clocks,
     pub(super) lost_clocks: BTreeSet<PartitionId>,
     pub(super) seeds: BTreeMap<u32, Seed>,
@@ -667,7 +669,7 @@ impl Store {
             for (counts, is_counted) in
                 [(&mut self.counts, entry.is_live()), (&mut self.ttl_counts, entry.has_ttl())]
             {
-                let count = counts.entry((partition, bucket)).or_default();
+                let count = counts.get_mut(partition, bucket);
                 *count = count.saturating_sub(is_counted.into());
             }
         }
@@ -756,6 +758,7 @@ impl Store {
     /// Frees the record that a new index entry has replaced, and counts the keys.
     #[inline(always)]
     fn on_replaced(&mut self, old: Option<Entry>, new: Entry, counted_in: (PartitionId, BucketId)) {
+        let (partition, bucket) = counted_in;
         if let Some(old) = old {
             self.free(old.place);
             if !self.values.is_empty() {
@@ -763,12 +766,12 @@ impl Store {
             }
         }
         if new.is_live() != old.is_some_and(Entry::is_live) {
-            let count = self.counts.entry(counted_in).or_default();
+            let count = self.counts.get_mut(partition, bucket);
             // A lost entry has no known partition or bucket, so it was never counted.
             *count = if new.is_live() { *count + 1 } else { count.saturating_sub(1) };
         }
         if new.has_ttl() != old.is_some_and(Entry::has_ttl) {
-            let count = self.ttl_counts.entry(counted_in).or_default();
+            let count = self.ttl_counts.get_mut(partition, bucket);
             *count = if new.has_ttl() { *count + 1 } else { count.saturating_sub(1) };
         }
     }
@@ -963,11 +966,11 @@ impl Table for Store {
     }
 
     fn count(&self, partition: PartitionId, bucket: BucketId) -> u64 {
-        self.counts.get(&(partition, bucket)).copied().unwrap_or(0)
+        self.counts.get(partition, bucket)
     }
 
     fn count_with_ttl(&self, partition: PartitionId, bucket: BucketId) -> u64 {
-        self.ttl_counts.get(&(partition, bucket)).copied().unwrap_or(0)
+        self.ttl_counts.get(partition, bucket)
     }
 
     fn undurable_bytes(&self) -> usize {
