@@ -514,6 +514,7 @@ impl Shell {
         }
     }
 
+    #[inline]
     pub(crate) fn enqueue(&self, input: Input) {
         let before = self.inbox_bytes.get();
         debug_assert!(before == 0 || !self.inbox.borrow().is_empty(), "an empty inbox keeps bytes");

@@ -243,7 +243,7 @@ impl Context<'_> {
 
     /// Like `place`, and counts the request if a client asked a node that is not a replica of the
     /// key.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn place_for(&mut self, origin: Origin, key: &Key) -> Result<KeyPlacement, Fault> {
         let partition = self.partition_for(origin, key)?;
         Ok(KeyPlacement { partition, replica_set: ReplicaSet::new(self.view.replicas(partition)) })

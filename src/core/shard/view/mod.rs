@@ -159,6 +159,7 @@ impl ShardView {
     }
 
     /// Looks up a key's partition and replica set.
+    #[inline(always)]
     pub(crate) fn place(&self, key: &Key) -> Result<KeyPlacement, Fault> {
         let layout = self.require_layout()?;
         let partition = key.token.partition(layout.partitions);

@@ -81,6 +81,7 @@ impl<'a> Quorum<'a> {
         Err(Fault::BadLevel { which, number, row: byte(replicas.len()) })
     }
 
+    #[inline(always)]
     pub(crate) fn of_read(
         view: &'a ShardView,
         request: &Request,
@@ -89,6 +90,7 @@ impl<'a> Quorum<'a> {
         Self::checked(view, Demand::of_read(request), replicas)
     }
 
+    #[inline(always)]
     pub(crate) fn of_write(
         view: &'a ShardView,
         request: &Request,

@@ -215,6 +215,7 @@ impl Call {
     }
 
     /// A call that needs one reply.
+    #[inline(always)]
     pub(super) fn one(request: Request, answer: Answer) -> Self {
         let request = Box::new(request);
         let asked = witness::asked(std::slice::from_ref(&request));
@@ -555,6 +556,7 @@ impl Call {
         self.asked.take()
     }
 
+    #[inline(always)]
     pub(super) fn into_parts(self) -> (Replies, Answer) {
         (self.work.into_replies(), self.answer)
     }

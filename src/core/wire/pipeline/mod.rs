@@ -332,6 +332,7 @@ impl Pipeline {
     }
 
     /// Takes out the oldest call, if its answer can be written.
+    #[inline]
     pub fn pop_ready(&mut self) -> Option<Call> {
         let entry = self.calls.pop_front_if(|entry| entry.call.is_ready())?;
         self.first += 1;
@@ -340,6 +341,7 @@ impl Pipeline {
     }
 
     /// Whether [`Pipeline::pop_ready`] has a call.
+    #[inline]
     pub fn has_answer(&self) -> bool {
         self.calls.front().is_some_and(|entry| entry.call.is_ready())
     }

@@ -204,6 +204,7 @@ impl Planner {
         Call::immediate(self.answer(body))
     }
 
+    #[inline(always)]
     pub(super) fn one(&self, request: Request, body: Body) -> Call {
         Call::one(request, self.answer(body))
     }

@@ -152,6 +152,7 @@ impl Planner {
         Ok(self.one(plain(Op::Put { key, value, context, expiry }, session), Body::Done))
     }
 
+    #[inline(always)]
     fn write(&self, op: Op, body: Body, session: &mut Session) -> Call {
         check::record_writes(session, &op);
         self.one(plain(op, session), body)

@@ -210,6 +210,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// Makes it collect keyspace events, if they are wanted.
+    #[inline(always)]
     pub(crate) fn with_events(mut self, are_wanted: bool) -> Self {
         self.journal = are_wanted.then(Box::default);
         self
