@@ -71,7 +71,7 @@ impl PartitionClock {
     }
 
     /// The number up to which every event of `actor` is known; 0 if none is.
-    #[inline]
+    #[inline(always)]
     pub fn base_of(&self, actor: Actor) -> u64 {
         self.reach(actor).map_or(0, |reach| reach.base)
     }
@@ -319,7 +319,7 @@ impl PartitionClock {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn reach(&self, actor: Actor) -> Option<&Reach> {
         // The actor of a log sorts first, and is looked up many times for each entry.
         match self.0.first() {

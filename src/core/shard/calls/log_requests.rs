@@ -15,7 +15,7 @@ use crate::shard::protocol::consensus::{Job, Registration, Task};
 use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
 use crate::shard::replica::identity;
-use crate::shard::view::{Demand, KeyPlacement, Quorum, Routing, is_ordered_change};
+use crate::shard::view::{Demand, Quorum, Routing, is_ordered_change};
 use crate::time::Mono;
 
 /// A request that a feature has submitted, and that has not been sent to a leader yet.
@@ -74,6 +74,7 @@ pub(crate) struct LocalDelete {
 }
 
 /// Queues a request for the leader of a partition. The router starts it in the same step.
+#[inline(always)]
 pub(crate) fn submit(
     cx: &mut Context<'_>,
     (partition, left_ms): (PartitionId, u32),
@@ -194,23 +195,24 @@ pub(crate) fn build_job(
     let assigns_ids = layout.supports(Capability::RecentResults);
     let policy = request.op.bucket().and_then(|bucket| layout.buckets.policy(bucket));
     let bucket_bytes_max = policy.and_then(|policy| policy.value_bytes_max);
-    let place = place_all(cx, origin, &request.op)?;
-    let mut copies = Quorum::of_write(cx.view, &request, &place.replica_set)?;
-    let readers = Quorum::of_read(cx.view, &request, &place.replica_set)?;
+    let partition = place_all(cx, origin, &request.op)?;
+    let replicas = layout.replica_set(partition);
+    let mut copies = Quorum::of_write(cx.view, &request, replicas)?;
+    let readers = Quorum::of_read(cx.view, &request, replicas)?;
     let has_plain_attempt = |key: &Key| cx.requests.has_plain_record(key.token, identity(&request));
     let is_ordered_flush = matches!(&request.op, Op::Conditional(command)
         if matches!(**command, Command::DeleteOld(_))
             && command.keys().any(|key| cx.view.orders_writes(key)));
-    if is_ordered_flush || is_ordered_change(&request, cx.view, &place, &has_plain_attempt) {
+    if is_ordered_flush || is_ordered_change(&request, cx.view, replicas, &has_plain_attempt) {
         // The leader reads as many replicas as must apply the write.
         copies = copies.at_least(readers.size());
         copies.check_reachable(cx.view)?;
     }
     let demand = if request.op.is_write() { Demand::of_write } else { Demand::of_read }(&request);
     if demand.is_by_site() {
-        Quorum::new(cx.view, demand, &place.replica_set).check_reachable(cx.view)?;
+        Quorum::new(cx.view, demand, replicas).check_reachable(cx.view)?;
     }
-    let mut command = command(request.op, place.partition)?;
+    let mut command = command(request.op, partition)?;
     if let (Command::Append { bytes_max, .. }, Some(max)) = (&mut command, bucket_bytes_max) {
         *bytes_max = (*bytes_max).min(max.into());
     }
@@ -218,7 +220,7 @@ pub(crate) fn build_job(
         upload.bytes_max = upload.bytes_max.min(max.into());
     }
     let is_write = command.is_write();
-    let wants_more = is_write && copies.size() > Quorum::majority(&place.replica_set).size();
+    let wants_more = is_write && copies.size() > Quorum::majority(replicas).size();
     let copies = if wants_more { byte(copies.size()) } else { u8::from(!cx.view.has_primary()) };
     let own_id = || (is_write && assigns_ids).then(|| cx.new_request_id());
     let id = request.request_id.filter(|_| is_write).or_else(own_id);
@@ -230,25 +232,23 @@ pub(crate) fn build_job(
         has_session: request.session.is_some(),
         copies: copies_for(demand, copies),
     };
-    Ok((place.partition, Box::new(job)))
+    Ok((partition, Box::new(job)))
 }
 
 /// The one partition in which all keys of an operation lie.
-fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<KeyPlacement, Fault> {
+fn place_all(cx: &mut Context<'_>, origin: Origin, op: &Op) -> Result<PartitionId, Fault> {
     let command = if let Op::Conditional(command) = op { Some(&**command) } else { None };
     let items = if let Op::Batch { items, .. } = op { items.as_slice() } else { &[] };
-    let many = command
-        .map(Command::key_iter)
-        .unwrap_or_default()
-        .chain(items.iter().map(|item| &item.key));
-    let mut keys = op.key().into_iter().chain(many);
+    let listed = command
+        .map_or_else(|| op.key().map_or(&[][..], std::slice::from_ref).into(), Command::key_iter);
+    let mut keys = listed.chain(items.iter().map(|item| &item.key));
     let no_key = || Fault::BadRequest { text: String::from("the request names no key") };
-    let place = cx.place_for(origin, keys.next().ok_or_else(no_key)?)?;
+    let partition = cx.partition_for(origin, keys.next().ok_or_else(no_key)?)?;
     let partitions = cx.view.layout().map_or(1, |layout| layout.partitions);
-    if keys.any(|key| key.token.partition(partitions) != place.partition) {
+    if keys.any(|key| key.token.partition(partitions) != partition) {
         return Err(Rejection::SeveralPartitions.into());
     }
-    Ok(place)
+    Ok(partition)
 }
 
 /// The command that does what an operation does. The log leaves no siblings, so a write replaces

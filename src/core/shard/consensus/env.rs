@@ -63,13 +63,13 @@ impl Env<'_, '_> {
 
     /// The time to allow for a round trip to the farthest replica, in milliseconds; 0 within one
     /// site.
-    #[inline]
+    #[inline(always)]
     pub(super) fn round_trip_ms(&self) -> u64 {
         let round_trips = &self.cx.latency.round_trips;
         if round_trips.is_empty() { 0 } else { round_trips.farthest_ms(self.quorums.members()) }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn owned(&self) -> &Partition {
         self.cx.partitions.at(self.index).expect("a log runs at a replica")
     }
@@ -84,7 +84,7 @@ impl Env<'_, '_> {
 
     /// Whether each value from the consensus log records the id of the round that wrote it, so that
     /// a write outside the log can supersede an undecided round (`causality/rounds.rs`).
-    #[inline]
+    #[inline(always)]
     pub(super) fn names_rounds(&self) -> bool {
         !self.quorums.has_primary && self.cx.view.supports(Capability::NamedRounds)
     }
@@ -116,7 +116,7 @@ impl Env<'_, '_> {
     }
 
     /// Whether every dot of the log up to this one is applied here.
-    #[inline]
+    #[inline(always)]
     pub(super) fn has_applied(&self, upto: Dot) -> bool {
         self.owned().clock().base_of(upto.actor) >= upto.seq
     }
@@ -127,18 +127,18 @@ impl Env<'_, '_> {
     }
 
     /// Sends at once.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send(&mut self, to: NodeId, body: Body) {
         self.send_after(Seq(0), to, body);
     }
 
     /// Sends once everything that was put in this partition is durable.
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_durably(&mut self, to: NodeId, body: Body) {
         self.send_after(self.owned().newest(), to, body);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_after(&mut self, depends_on: Seq, to: NodeId, body: Body) {
         self.cx.send_consensus(depends_on, to, Envelope::boxed(self.partition, body));
     }

@@ -461,7 +461,7 @@ impl Consensus {
 }
 
 /// The quorums of a partition's log, if this shard is one of its replicas.
-#[inline]
+#[inline(always)]
 fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'a>> {
     cx.view.layout().filter(|layout| layout.supports(Capability::Consensus))?;
     let (quorums, me) = (Quorums::of(cx.view, partition)?, cx.view.me()?);
@@ -470,6 +470,7 @@ fn log_quorums<'a>(cx: &Context<'a>, partition: PartitionId) -> Option<Quorums<'
     (is_member && cx.partitions.owned(partition).is_some()).then_some(quorums)
 }
 
+#[inline(always)]
 fn send_to_log(cx: &mut Context<'_>, to: NodeId, envelope: Envelope) {
     cx.send_consensus(Seq(0), to, Box::new(envelope));
 }

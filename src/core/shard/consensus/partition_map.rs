@@ -68,7 +68,7 @@ impl PartitionQueue {
         self.members.get(id).is_some()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, id: PartitionId) {
         if self.members.entry(id).replace(()).is_none() {
             self.order.push_back(id);

@@ -63,7 +63,7 @@ pub(super) struct Quorums<'a> {
 
 impl<'a> Quorums<'a> {
     /// `None` if the layout has no such partition.
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(view: &'a ShardView, partition: PartitionId) -> Option<Self> {
         let layout = view.layout()?;
         let other = layout.stage().and_then(|_| other_set(layout, partition));
@@ -138,6 +138,7 @@ impl<'a> Quorums<'a> {
         self.layout.supports(Capability::ConsensusShortcuts) && !self.is_changing
     }
 
+    #[inline(always)]
     pub(super) fn majority(&self) -> usize {
         Quorum::majority(self.current).size()
     }

@@ -276,6 +276,7 @@ impl ResultCache {
 impl<'a> RoundResults<'a> {
     /// The results of a round that follows the entry `head`. With `uses_recent`, those of a
     /// coordinator's first attempts need no record.
+    #[inline(always)]
     pub(super) fn new(
         cache: &'a ResultCache,
         recent: &'a RecentResults,

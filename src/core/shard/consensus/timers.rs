@@ -31,7 +31,7 @@ impl<Id: PartialEq> Timers<Id> {
     }
 
     /// Sets an alarm, and with `None` cancels it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set(&mut self, id: Id, alarm: &mut Alarm, due: Option<Mono>, now: Mono) {
         let was_set = std::mem::replace(&mut alarm.due, due).is_some();
         if let Some(due) = due.filter(|&due| alarm.timer.is_none_or(|timer| due < timer)) {

@@ -17,7 +17,7 @@ const SEARCHED_MAX: u64 = 1 << 26;
 impl Env<'_, '_> {
     /// Voids the undo log if the trees are the state after the decided entry whose last dot is
     /// `decided`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn check_trees(&mut self, decided: Dot) {
         if !matches!(self.owned().undo.state, State::Whole) {
             self.check_torn_trees(decided);

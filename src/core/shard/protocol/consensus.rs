@@ -325,7 +325,7 @@ impl Ballot {
 }
 
 impl Envelope {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn boxed(partition: PartitionId, body: Body) -> Box<Self> {
         Box::new(Self { partition, body })
     }
@@ -397,6 +397,7 @@ impl LogEntry {
     /// A copy of this decided entry without its writes. The copy counts them as writes of earlier
     /// entries, so a leader that recovers the copy, and every replica that accepts it, must have
     /// applied them.
+    #[inline(always)]
     pub(crate) fn without_values(&self) -> Self {
         Self { head: Head { before: self.head.last, ..self.head }, items: Vec::new(), adds: false }
     }
@@ -524,12 +525,9 @@ pub(crate) struct KeyBasis {
 
 impl KeyBasis {
     pub(crate) fn new(key: &Key, object: &Object) -> Self {
-        Self {
-            key: key.clone(),
-            dots: object.dots().collect(),
-            ctx: object.ctx.clone(),
-            is_written: false,
-        }
+        let mut dots = Dots::new();
+        object.dots().for_each(|dot| dots.push(dot));
+        Self { key: key.clone(), dots, ctx: object.ctx.clone(), is_written: false }
     }
 }
 

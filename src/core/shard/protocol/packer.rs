@@ -1,7 +1,5 @@
 //! Appends a run of short fields to a buffer with one check of its capacity.
 
-#![expect(clippy::inline_always, reason = "a packer is fast only while it stays in registers")]
-
 /// Room for `N` bytes at the end of a buffer. Writing more is a bug, and panics.
 pub(crate) struct Packer<'a, const N: usize> {
     room: &'a mut [u8; N],

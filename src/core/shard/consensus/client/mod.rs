@@ -355,7 +355,7 @@ impl Submission {
         if matches!(result, Done::Reply(_)) && !self.is_prolonged {
             cx.time_answer(Work::Write, asked.1, self.open[position].2);
         }
-        if result != Done::Prolonged {
+        if !matches!(result, Done::Prolonged) {
             self.open.remove(position);
         }
         let is_latest = asked.0 + 1 == self.attempts;

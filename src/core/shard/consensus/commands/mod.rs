@@ -145,7 +145,7 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let events = if expected.is_none_or(|expected| expected.is_met(workspace)) {
         let key_events = keyspace.take_events();
         workspace.only_sets = matches!(command, Command::Set { .. } | Command::SetMany { .. });
-        let committed = workspace.commit(keyspace.into_effects().collect());
+        let committed = workspace.commit(workspace::effects_of(keyspace));
         workspace.only_sets = false;
         let events = committed?;
         workspace.add_key_events(key_events);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::workspace::{Effects, Workspace};
+use super::workspace::{Effects, Workspace, effects_of};
 use crate::api::collection::paged::PageSource;
 use crate::api::transaction::Transaction;
 use crate::api::{Fault, Reply};
@@ -66,7 +66,7 @@ pub(crate) fn run(
     let value = eval::run(&mut keyspace, transaction);
     let (steps, published) = (keyspace.steps(), keyspace.take_published());
     let key_events = keyspace.take_events();
-    let effects = if value.is_ok() { keyspace.into_effects().collect() } else { Effects::new() };
+    let effects = if value.is_ok() { effects_of(keyspace) } else { Effects::new() };
     if !late.is_empty() {
         transaction.keys.extend(late.iter().map(|(key, _)| key.clone()));
         transaction.keys.sort_unstable();

@@ -42,6 +42,15 @@ const DELETES_BYTES: usize = 2 * 1024 * 1024;
 /// What one command does to its keys.
 pub(super) type Effects = SmallVec<[(Key, Effect); 1]>;
 
+#[inline(always)]
+pub(super) fn effects_of(keyspace: Keyspace<'_>) -> Effects {
+    let mut effects = Effects::new();
+    for effect in keyspace.into_effects() {
+        effects.push(effect);
+    }
+    effects
+}
+
 /// What a write needs more of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Growth {
@@ -113,7 +122,7 @@ pub(crate) struct Workspace {
 
 impl Workspace {
     /// A workspace whose first write comes after the dot `last`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(
         partition: PartitionId,
         (unix_ms, hlc): (u64, Hlc),

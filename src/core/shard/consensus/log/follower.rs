@@ -83,7 +83,7 @@ impl Follower {
     }
 
     /// Whether this is the newest entry that is known to be decided.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn has_learned(&self, head: &Head) -> bool {
         // The index tells most entries apart, and is quicker to compare than their ballots.
         self.learned().is_some_and(|learned| learned.id.index == head.id.index && learned == head)

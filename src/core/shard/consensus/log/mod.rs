@@ -109,6 +109,7 @@ pub(super) struct Replica {
 
 impl ConsensusLog {
     /// Queues a message for the next [`ConsensusLog::advance`]. If too many wait, it is dropped.
+    #[inline(always)]
     pub(super) fn receive(&mut self, from: NodeId, now: Mono, envelope: Box<Envelope>) {
         self.is_used = true;
         if self.inbox.len() < LOG_QUEUE_REQUESTS_MAX {
@@ -406,6 +407,7 @@ impl Replica {
     }
 
     /// Whether a message can be handled now. An abridged entry must first get its values.
+    #[inline(always)]
     fn is_ready_for(&mut self, env: &mut Env<'_, '_>, body: &mut Body, arrived: Mono) -> bool {
         let (Body::Abridged(abridged) | Body::Guarded(_, abridged)) = body else { return true };
         abridged.omitted.is_empty() || self.restores_values(env, abridged, arrived)

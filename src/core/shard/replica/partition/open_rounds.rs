@@ -118,7 +118,7 @@ impl Partition {
 
     /// Forgets the rounds that are applied here or can no longer be decided, given the `latest`
     /// broadcast of a leader.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn close_rounds(&mut self, latest: Option<&Append>) {
         if !self.open_rounds.0.is_empty() || !self.locks.is_empty() {
             self.close_passed_rounds(latest);

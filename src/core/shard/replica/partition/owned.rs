@@ -335,7 +335,7 @@ impl Partitions {
     }
 
     /// The partition at an [index](Self::index).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn at(&self, index: usize) -> Option<&Partition> {
         self.by_index.get(index)?.as_ref()
     }

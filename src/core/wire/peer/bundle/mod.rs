@@ -7,8 +7,6 @@
 //! The payload is a count of two bytes, and then so many messages (`messages.rs`). All of them have
 //! the ring epoch that is in the frame's header.
 
-#![expect(clippy::inline_always, reason = "a call would cost more than most fields")]
-
 mod fields;
 mod messages;
 #[cfg(test)]

@@ -118,7 +118,7 @@ impl Term {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn member(&self, node: NodeId) -> &Member {
         self.members
             .iter()

@@ -76,7 +76,7 @@ impl BlockedClients {
     }
 
     /// Whether no client is registered, in line or yet to be woken.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_idle(&self) -> bool {
         self.is_empty()
             && self.woken.is_empty()

@@ -244,6 +244,7 @@ impl Caller {
 }
 
 impl Waiter {
+    #[inline(always)]
     pub(crate) fn new(caller: Caller, mut job: Box<Job>) -> Self {
         job.task.find_group();
         Self {

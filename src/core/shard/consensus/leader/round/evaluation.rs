@@ -61,6 +61,7 @@ pub(crate) struct Evaluation<'a> {
 }
 
 impl<'a> Evaluation<'a> {
+    #[inline(always)]
     pub(crate) fn new(
         env: &mut Env<'_, '_>,
         replica: &'a Replica,
