@@ -46,6 +46,7 @@ pub use protocol::content_check::ContentMessage;
 pub use protocol::ledger::Ledger;
 pub use protocol::listing::ListingMessage;
 pub use protocol::owners::Owner as LockOwner;
+pub(crate) use protocol::packer::{Packer, pack};
 pub use protocol::search::{SearchMessage, SearchMessageExt};
 pub use protocol::survey::SurveyMessage;
 pub use protocol::tracking::TrackingMessage;

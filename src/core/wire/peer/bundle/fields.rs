@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use smallvec::{Array, SmallVec};
 
 use crate::causality::NodeId;
-use crate::shard::Ballot;
+use crate::shard::{Ballot, Packer, pack};
 
 const TWO_BYTES: u8 = 253;
 const FOUR_BYTES: u8 = 254;
@@ -57,13 +57,13 @@ impl Encoder {
         self.bytes.extend_from_slice(&bytes);
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, value: &impl Field) -> &mut Self {
         value.put(self);
         self
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn list(&mut self, elements: &[impl Field]) {
         self.put(&elements.len());
         for element in elements {
@@ -93,16 +93,40 @@ impl Encoder {
         self.put(epoch).put(round).put(node).put(incarnation);
     }
 
+    /// Appends the bytes of a string whose length was packed.
+    #[inline(always)]
+    pub(super) fn raw(&mut self, bytes: &[u8]) {
+        if !bytes.is_empty() {
+            self.bytes.extend_from_slice(bytes);
+        }
+    }
+
     fn long_number(&mut self, number: u64) {
-        let (tag, unused) = match number {
-            ..=0xffff => (TWO_BYTES, 6),
+        pack::<16>(&mut self.bytes, |out| {
+            out.number(number);
+        });
+    }
+}
+
+#[easy_ext::ext(PackerExt)]
+pub(super) impl<const N: usize> Packer<'_, N> {
+    /// Writes a number, which needs room for 9 bytes.
+    #[inline(always)]
+    fn number(&mut self, number: u64) -> &mut Self {
+        if let Ok(byte @ ..TWO_BYTES) = u8::try_from(number) {
+            return self.byte(byte);
+        }
+        let (tag, used) = match number {
+            ..=0xffff => (TWO_BYTES, 2),
             0x1_0000..=0xffff_ffff => (FOUR_BYTES, 4),
-            _ => (EIGHT_BYTES, 0),
+            _ => (EIGHT_BYTES, 8),
         };
-        let mut bytes = [tag; 9];
-        bytes[1..].copy_from_slice(&number.to_le_bytes());
-        self.array(bytes);
-        self.bytes.truncate(self.bytes.len() - unused);
+        self.byte(tag).prefix(number.to_le_bytes(), used)
+    }
+
+    #[inline(always)]
+    fn length_of(&mut self, bytes: &[u8]) -> &mut Self {
+        self.number(u64::try_from(bytes.len()).expect("a length fits 64 bits"))
     }
 }
 
@@ -208,7 +232,7 @@ impl<'a> Decoder<'a> {
 }
 
 impl Field for u8 {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.bytes.push(*self);
     }
@@ -220,7 +244,7 @@ impl Field for u8 {
 }
 
 impl Field for bool {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.put(&u8::from(*self));
     }
@@ -234,7 +258,7 @@ impl Field for bool {
 }
 
 impl Field for u64 {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         match u8::try_from(*self) {
             Ok(byte @ ..TWO_BYTES) => out.bytes.push(byte),
@@ -250,7 +274,7 @@ impl Field for u64 {
 }
 
 impl Field for usize {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.put(&u64::try_from(*self).expect("a length fits 64 bits"));
     }
@@ -262,7 +286,7 @@ impl Field for usize {
 }
 
 impl Field for u32 {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.put(&u64::from(*self));
     }
@@ -276,12 +300,9 @@ impl Field for u32 {
 }
 
 impl Field for Bytes {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
-        out.put(&self.len());
-        if !self.is_empty() {
-            out.bytes.extend_from_slice(self);
-        }
+        out.put(&self.len()).raw(self);
     }
 
     #[inline(always)]
@@ -295,7 +316,7 @@ impl Field for Bytes {
 }
 
 impl<T: Field> Field for Option<T> {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.put(&self.is_some());
         if let Some(value) = self {
@@ -387,7 +408,7 @@ impl Field for NodeId {
 
 /// The logs of one leader nearly always have the same ballot.
 impl Field for Ballot {
-    #[inline]
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         let is_new = *self != out.ballot;
         out.put(&is_new);

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::fields::{Decoder, Encoder, Field};
+use super::fields::{Decoder, Encoder, Field, PackerExt};
 use crate::api::transaction::{Statement, Transaction};
 use crate::api::{Command, Reply, RequestId, Written};
 use crate::causality::{Actor, Dot, Entry, Object, VersionVector};
@@ -14,7 +14,7 @@ use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Abridged, Append, Basis, Body, Done, EntryId, Envelope, FollowerProgress, Head, Job, KeyBasis,
-    LogEntry, Phase, Stamp, Task, VoterStatus, Window,
+    LogEntry, Phase, Stamp, Task, VoterStatus, Window, pack,
 };
 use crate::time::Hlc;
 
@@ -245,9 +245,6 @@ structures! {
     Statement { frame, marks, script }
     Dot { actor, seq }
     EntryId { ballot, index }
-    Window { oldest, next, forgotten_ms, newest_ms }
-    Head { id, parent, before, last, window }
-    Entry { dot, hlc, expiry_ms, rid, tag, path, payload }
     Object { entries, ctx }
     Stamp { id, at_ms, dot, print, existed, owed }
     ReplicaItem { key, object, dots, stamp }
@@ -275,9 +272,68 @@ macro_rules! wide_numbers {
 
 wide_numbers!(PartitionId(u16), Token(u64), Actor(u64), Hlc(u64), CallId(u64), RequestId(u128));
 
-impl Field for Key {
+impl Field for Head {
     fn put(&self, out: &mut Encoder) {
-        out.put(&self.token).put(&self.bucket.0).put(&self.bytes).array(self.mark.to_le_bytes());
+        let Self { id, parent, before, last, window } = self;
+        out.put(id).put(parent);
+        pack::<80>(&mut out.bytes, |out| {
+            out.u64(before.actor.0).number(before.seq).u64(last.actor.0).number(last.seq);
+            out.number(window.oldest).number(window.next);
+            out.number(window.forgotten_ms).number(window.newest_ms);
+        });
+    }
+
+    #[inline(always)]
+    fn take(input: &mut Decoder<'_>) -> Self {
+        Self {
+            id: input.take(),
+            parent: input.take(),
+            before: input.take(),
+            last: input.take(),
+            window: Window {
+                oldest: input.take(),
+                next: input.take(),
+                forgotten_ms: input.take(),
+                newest_ms: input.take(),
+            },
+        }
+    }
+}
+
+impl Field for Entry {
+    #[inline]
+    fn put(&self, out: &mut Encoder) {
+        let Self { dot, hlc, expiry_ms, rid, tag, path, payload } = self;
+        pack::<64>(&mut out.bytes, |out| {
+            out.u64(dot.actor.0).number(dot.seq).u64(hlc.0).number(*expiry_ms);
+            out.number(*rid).byte(*tag).length_of(path);
+        });
+        out.raw(path);
+        out.put(payload);
+    }
+
+    #[inline(always)]
+    fn take(input: &mut Decoder<'_>) -> Self {
+        Self {
+            dot: input.take(),
+            hlc: input.take(),
+            expiry_ms: input.take(),
+            rid: input.take(),
+            tag: input.take(),
+            path: input.take(),
+            payload: input.take(),
+        }
+    }
+}
+
+impl Field for Key {
+    #[inline(always)]
+    fn put(&self, out: &mut Encoder) {
+        pack::<32>(&mut out.bytes, |out| {
+            out.u64(self.token.0).number(self.bucket.0.into()).length_of(&self.bytes);
+        });
+        out.raw(&self.bytes);
+        out.array(self.mark.to_le_bytes());
     }
 
     #[inline(always)]
@@ -290,6 +346,7 @@ impl Field for Key {
 }
 
 impl Field for VersionVector {
+    #[inline(always)]
     fn put(&self, out: &mut Encoder) {
         out.put(&self.len());
         for (actor, seq) in self.iter() {
