@@ -431,7 +431,7 @@ impl Store {
             if record.object.is_void() {
                 sometimes!("a deleted key's metadata was dropped");
                 // The WAL keeps the tombstone until a compaction drops it.
-                self.index.remove(token, old);
+                self.index.remove(token, old, pending.hint);
             } else if !self.index.change(token, old, pending.hint, |entry| entry.place = place) {
                 sometimes!("a put was overtaken by a newer one of its key");
                 // A newer put of the key arrived while this one was pending.
@@ -662,7 +662,7 @@ impl Store {
     #[cold]
     fn remove_corrupt(&mut self, token: Token, partition: PartitionId) {
         while let Some(&entry) = self.index.find(token).iter().find(|it| it.is_corrupt()) {
-            self.index.remove(token, entry.place);
+            self.index.remove(token, entry.place, PositionHint::default());
             self.free(entry.place);
             self.release_values(entry);
             let Some(bucket) = self.index.key_bucket(entry) else { continue };

@@ -395,6 +395,7 @@ impl ScanOp {
         let lists_expired = self.lists_expired();
         let range = self.ranges.front_mut().expect("the caller looked at it");
         let (merged, next) = range.merged();
+        self.items.reserve(merged.len());
         for (key, mut object) in merged {
             let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
             if is_full && !is_inside(&self.items, key.token) {
@@ -521,7 +522,11 @@ impl ReplicaPage {
                 items.push(only_there(earlier));
             }
             let same = others.next_if(|(other, _)| *other == key).map(|(_, object)| object);
-            items.push((key, reconcile(&object, same.as_ref().unwrap_or(&absent_there))));
+            let there = same.as_ref().unwrap_or(&absent_there);
+            let is_settled = object.plain_sibling().is_some()
+                && !object.ctx.has_retry_markers()
+                && object == *there;
+            items.push((key, if is_settled { object } else { reconcile(&object, there) }));
         }
         items.extend(others.map(only_there));
         let known = reconcile(&absent_here, &absent_there).ctx;

@@ -420,19 +420,33 @@ impl Index {
     }
 
     /// Removes the entry of `token` at `place`, if there still is one.
-    pub(in crate::store) fn remove(&mut self, token: Token, place: Location) -> Option<Entry> {
-        let bucket = self.bucket_mut(token)?;
-        let run = bucket.run_of(token);
-        let bucket = &mut bucket.entries;
-        let position = bucket[run.clone()].iter().position(|entry| entry.place == place)?;
-        let removed = bucket.remove(run.start + position);
+    pub(in crate::store) fn remove(
+        &mut self,
+        token: Token,
+        place: Location,
+        hint: PositionHint,
+    ) -> Option<Entry> {
+        let region = &mut self.regions[region(token)];
+        let is_it = |entry: &Entry| entry.place == place && entry.token == token;
+        // Earlier removals move an entry towards the start of its bucket.
+        let hinted = region.buckets.get(hint.bucket).and_then(|Bucket { entries, .. }| {
+            entries[..entries.len().min(hint.entry + 1)].iter().rposition(is_it)
+        });
+        let (position, index) = if let Some(index) = hinted {
+            (hint.bucket, index)
+        } else {
+            let (run, first) = region.search(token);
+            (first.bucket, first.entry + run.iter().position(is_it)?)
+        };
+        let bucket = &mut region.buckets[position].entries;
+        let removed = bucket.remove(index);
         if bucket.capacity() >= bucket.len() + 2 * BUCKET_GROWTH {
             bucket.shrink_to(bucket.len() + BUCKET_GROWTH);
         }
         let is_small = bucket.len() < BUCKET_ENTRIES_MIN;
         self.entries -= 1;
         if is_small {
-            self.regions[region(token)].join(token);
+            region.join(position);
         }
         Some(removed)
     }
@@ -535,9 +549,8 @@ impl Region {
         self.insert(Bucket::of(lowest, upper));
     }
 
-    /// Joins the bucket of a token with the next one if both fit one with room to grow.
-    fn join(&mut self, token: Token) {
-        let position = self.position(token);
+    /// Joins a bucket with the next one if both fit one with room to grow.
+    fn join(&mut self, position: usize) {
         let Some([bucket, next]) = self.buckets.get(position..position + 2) else { return };
         if bucket.entries.len() + next.entries.len() > BUCKET_ENTRIES_BUILT {
             return;

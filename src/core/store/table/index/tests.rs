@@ -47,7 +47,7 @@ fn behaves_like_a_sorted_map(apart: u64) {
         if spread(step ^ 0xff).is_multiple_of(3) {
             let expected = model.remove(&key);
             let old = expected.unwrap_or(Location::pending(u64::MAX));
-            assert_eq!(index.remove(Token(token), old).map(|entry| entry.place), expected);
+            assert_eq!(index.remove(Token(token), old, last).map(|entry| entry.place), expected);
         } else {
             // The position hint is sometimes right and sometimes points to another entry.
             let position_hint = hints.insert(key, last).unwrap_or(last);
