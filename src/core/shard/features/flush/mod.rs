@@ -13,7 +13,7 @@
 mod deletes;
 mod unfinished;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use crate::api::access::scope::AccessScope;
@@ -82,7 +82,9 @@ enum Stage {
 
 #[derive(Debug, Default)]
 struct Deletes {
-    queued: Vec<Op>,
+    /// In token order, as the items of a log entry are. Deletes that share an entry in any other
+    /// order are applied ahead of their dots, and each then leaves a tombstone.
+    queued: VecDeque<Op>,
     /// By request index.
     running: BTreeMap<usize, Op>,
     fault: Option<Fault>,
@@ -282,7 +284,7 @@ impl FlushOp {
         self.surveyed_at = Some(level);
         let planner =
             Planner { template: &self.template, cutoffs: &self.cutoffs, attempt: self.attempt };
-        let queued = planner.plan(cx, &found);
+        let queued = planner.plan(cx, &found).into();
         self.delete(cx, Deletes { queued, ..Deletes::default() })
     }
 
@@ -314,7 +316,7 @@ impl FlushOp {
         mut deletes: Deletes,
     ) -> Result<Option<Stage>, Fault> {
         while deletes.running.len() < DELETES_MAX
-            && let Some(op) = deletes.queued.pop()
+            && let Some(op) = deletes.queued.pop_front()
         {
             if deletes.fault.is_some() {
                 self.retry(&op);
