@@ -116,6 +116,10 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
 fn scenarios_cross_the_bounds_of_retries() {
     assert_reaches("a_hint_drops_its_oldest_writes", &["a hint dropped its oldest writes"]);
     assert_reaches(
+        "a_full_table_of_forwarded_ids",
+        &["a forwarded id was dropped from a full table"],
+    );
+    assert_reaches(
         "a_retry_after_its_id_is_forgotten",
         &["a request was older than the results of its log"],
     );
@@ -124,7 +128,8 @@ fn scenarios_cross_the_bounds_of_retries() {
         &[
             "a request id expired",
             "a request id was dropped from a full table",
-            "the id of a forwarded write was dropped",
+            "a forwarded id expired",
+            "a result that was only in memory expired",
             "a part of a logged batch was forgotten",
             "a request id was too old to lead its write",
             "a replica could not confirm that an old write was new",

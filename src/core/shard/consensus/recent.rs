@@ -22,6 +22,7 @@ use crate::bounds::Bound;
 use crate::causality::{Dot, Entry, Object};
 use crate::hash::{Key, Token};
 use crate::limits::LOG_RECENT_BYTES_MAX;
+use crate::marks::sometimes;
 use crate::shard::protocol::consensus::{EntryId, Head, LogEntry};
 use crate::shard::protocol::{RESULT_BUCKET, ReplicaItem, encode};
 use crate::time::{Hlc, Mono};
@@ -120,6 +121,7 @@ impl RecentResults {
             else {
                 break;
             };
+            sometimes!("a result that was only in memory expired", !is_crowded);
             self.bytes -= OVERHEAD_BYTES + cached.payload.len();
             self.forgotten_ms = self.forgotten_ms.max(cached.newest_ms);
         }

@@ -146,13 +146,13 @@ impl EvictionQueue {
         Self { memory_ms: memory.get(), ..Self::default() }
     }
 
-    /// Evicts the oldest entry if it has expired or the queue is full.
-    fn evict(&mut self, now: Mono) -> Option<EntryKey> {
+    /// Evicts the oldest entry if it has expired or the queue is full, and says if it was full.
+    fn evict(&mut self, now: Mono) -> Option<(EntryKey, bool)> {
         let is_full = self.order.len() >= self.max;
         let (_, known) = self.order.pop_front_if(|(until, _)| *until <= now || is_full)?;
         sometimes!("a request id was dropped from a full table", is_full);
         sometimes!("a request id expired", !is_full);
-        Some(known)
+        Some((known, is_full))
     }
 }
 
@@ -344,8 +344,9 @@ impl RequestTable {
         } else {
             &mut self.given
         };
-        while let Some(known) = queue.evict(now.mono) {
-            sometimes!("the id of a forwarded write was dropped", is_forwarded);
+        while let Some((known, was_full)) = queue.evict(now.mono) {
+            sometimes!("a forwarded id was dropped from a full table", is_forwarded && was_full);
+            sometimes!("a forwarded id expired", is_forwarded && !was_full);
             sometimes!("a part of a logged batch was forgotten", stamp.in_logged_batch());
             self.known.remove(&known);
             let id = id_of(known.0);
