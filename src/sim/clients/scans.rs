@@ -11,6 +11,7 @@ use super::io::Io;
 use super::search::Probe;
 use super::{Answer, quoted};
 use crate::machines::Hosts;
+use crate::oracle::durable_output::excuse_lost_copy;
 use crate::oracle::{GroundTruth, Reach, Scan};
 
 /// The invariant that a wrong count or listing violates.
@@ -171,10 +172,12 @@ fn check_explained(
         };
         let told: BTreeSet<&str> = versions.iter().map(|version| version.dot.as_str()).collect();
         let known = truth.history.events_of(key);
-        let is_there = |text: &&str| {
-            known.iter().any(|&dot| {
-                // The reply may predate the node's current disk.
-                truth.is_on_disk(place, (partition, dot)) && dot.to_string() == **text
+        let mut is_there = |text: &&str| {
+            let dot = known.iter().find(|dot| dot.to_string() == **text);
+            // The reply may predate the node's current disk.
+            dot.is_some_and(|&dot| {
+                truth.has_stored(place, (partition, dot))
+                    || excuse_lost_copy(truth, Some(key), (partition, dot))
             })
         };
         if let Some(dot) = told.iter().find(|dot| !is_there(dot)) {

@@ -85,7 +85,12 @@ pub(crate) fn check_statement(
     }
 }
 
-fn excuse_lost_copy(truth: &mut GroundTruth, key: Option<&Key>, event: (PartitionId, Dot)) -> bool {
+/// Excuses a claim about an event that a fault has destroyed, and returns whether one has.
+pub(crate) fn excuse_lost_copy(
+    truth: &mut GroundTruth,
+    key: Option<&Key>,
+    event: (PartitionId, Dot),
+) -> bool {
     let cause = truth.history.loss_among([event]);
     truth.history.excuses.grant(LOST_COPY, key, cause)
 }

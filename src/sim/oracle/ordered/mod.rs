@@ -23,6 +23,7 @@ use peerage_core::shard::{
 };
 
 use super::clocks::Clocks;
+use super::durable_output::excuse_lost_copy;
 use super::ledger::Event;
 use super::linearizability::{self, Action, Call, Observed};
 use super::write_observer::PutId;
@@ -235,7 +236,10 @@ pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
             .extend(item.dots.iter().map(|&dot| ((place, (partition, dot)), item.key.clone())));
     }
     let event = (partition, slot.before);
-    if slot.before.seq > 0 && !truth.is_on_disk(place, event) {
+    if slot.before.seq > 0
+        && !truth.has_stored(place, event)
+        && !excuse_lost_copy(truth, None, event)
+    {
         let cause = truth.unrepaired(place);
         if truth.history.excuses.grant(DAMAGED_VOTER, None, cause) {
             return;
