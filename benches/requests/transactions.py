@@ -4,6 +4,8 @@
     PEERAGE=PATH benches/requests/transactions.py [--seconds 3] [ROW ...]
 
     cost       a MULTI of two HSETs in two partitions and in one, with 1 and with 16 clients
+    hot        MULTIs per second from 100 clients, each of which sets one common key and its own
+    large      the CPU time of a MULTI of 100 SETs, and of 100 GETs
     recovery   the time until keys can be written after their busy coordinator is killed
     bullmq     jobs per second with default settings, and in standalone mode
 
@@ -32,6 +34,8 @@ PARTITIONS = 1024
 SLOTS = 16_384
 PAIRS = 256
 CLIENTS = 16
+HOT_CLIENTS = 100
+LARGE_KEYS = 100
 KILLS = 3
 Pair = tuple[str, str]
 
@@ -100,6 +104,39 @@ def cost(seconds: float) -> None:
                 )
 
 
+def repeat(node: Node, commands: list[list[str]], seconds: float) -> int:
+    """Sends one transaction again and again, and returns how often it succeeded."""
+    end, count = time.monotonic() + seconds, 0
+    with node.connect() as connection:
+        connection.socket.settimeout(None)
+        while time.monotonic() < end:
+            # Only EXEC can fail, so no reply stays unread.
+            with suppress(ErrorReply):
+                connection.pipeline([["MULTI"], *commands, ["EXEC"]])
+                count += 1
+    return count
+
+
+def hot(seconds: float) -> None:
+    with cluster() as nodes, ThreadPoolExecutor(HOT_CLIENTS) as pool:
+        sets = [[["SET", f"own:{it}", "v"], ["SET", "hot", "v"]] for it in range(HOT_CLIENTS)]
+        began = time.monotonic()
+        count = sum(pool.map(partial(repeat, seconds=seconds), itertools.cycle(nodes), sets))
+        print(f"one hot key: {count / (time.monotonic() - began):.0f} MULTIs/s")
+
+
+def large(seconds: float) -> None:
+    with cluster() as nodes:
+        for name, *value in (["SET", "v" * 100], ["GET"]):
+            commands = [[name, f"key:{number}", *value] for number in range(LARGE_KEYS)]
+            # The first transactions elect the leaders.
+            repeat(nodes[0], commands, 1)
+            before = sum(node.cpu_seconds() for node in nodes)
+            count = repeat(nodes[0], commands, seconds)
+            spent = sum(node.cpu_seconds() for node in nodes) - before
+            print(f"a MULTI of {LARGE_KEYS} {name}s: {1e3 * spent / count:.1f} ms of CPU time")
+
+
 def wait_until_free(node: Node, key: str) -> None:
     def is_free() -> bool:
         with suppress(ErrorReply), node.connect() as connection:
@@ -138,7 +175,7 @@ def bullmq(seconds: float) -> None:
 
 
 def main() -> None:
-    rows = {"cost": cost, "recovery": recovery, "bullmq": bullmq}
+    rows = {"cost": cost, "hot": hot, "large": large, "recovery": recovery, "bullmq": bullmq}
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("rows", nargs="*")
