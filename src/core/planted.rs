@@ -336,6 +336,8 @@ bugs! {
     /// A coordinator does not say that it cannot reach the leader of a log, so the replicas that
     /// can keep referring it there. V2.
     CutOffLeaderKept = "cut-off-leader-kept",
+    /// A replica outbids a leader that it cannot reach without leaving it any time. V2.
+    OutbidsAtOnce = "outbids-at-once",
     /// A node that has lost unknown records votes on layouts as if it had all its promises. P1.
     CorruptPromiseForgotten = "corrupt-promise-forgotten",
     /// A node that has lost its layouts to corruption founds a new cluster. P2.

@@ -28,6 +28,7 @@ use crate::cluster::LayoutRingExt;
 use crate::hash::BucketId;
 use crate::limits::LOG_QUEUE_REQUESTS_MAX;
 use crate::marks::sometimes;
+use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Work};
 use crate::shard::protocol::consensus::{
     Abridged, Append, Ballot, Basis, Body, Done, Envelope, GuardId, Phase, Task, VoterStatus,
@@ -488,9 +489,7 @@ impl Replica {
                     leader.on_progress(env, from, *progress, Some(headroom));
                 }
             }
-            Body::Outbid { by } if by > self.highest => {
-                (self.highest, self.following_since) = (by, env.now());
-            }
+            Body::Outbid { by } if by > self.highest => self.on_outbid(env, by),
             Body::Busy(ballot) if ballot == self.highest => {
                 self.election.busy_until = env.now().plus_ms(BUSY_MS);
             }
@@ -508,6 +507,21 @@ impl Replica {
                 }
             }
             Body::Done { .. } | Body::AskRingEpoch | Body::Owner(_) => unreachable!("needs no log"),
+        }
+    }
+
+    /// Two replicas that cannot reach each other would take turns to outbid, and between sites no
+    /// ballot would last long enough. So the loser leaves the winner the time for one request.
+    /// Meanwhile its requests move on to a replica that may reach both.
+    #[cold]
+    fn on_outbid(&mut self, env: &Env<'_, '_>, by: Ballot) {
+        (self.highest, self.following_since) = (by, env.now());
+        if planted(ExtraBug::OutbidsAtOnce) {
+            return;
+        }
+        if !env.quorums.has_primary && !env.cx.view.reaches(by.node) {
+            let until = env.now().plus_ms(REQUEST_ROUND_TRIPS * env.round_trip_ms());
+            self.backoff_until = self.backoff_until.max(until);
         }
     }
 
