@@ -173,12 +173,30 @@ fn only_the_keys_that_a_script_asks_for_count_towards_its_listing() {
     assert_refused(&mut world, &["EVAL", all, "0"], "too many keys match");
     for (script, count) in [
         ("return #redis.call('keys', 'k7?')", 10),
+        ("return #redis.call('keys', 'k7?') + #redis.call('keys', 'k8?')", 20),
         ("return #redis.call('scan', 0, 'count', 7)[2]", 7),
         ("return redis.call('exists', redis.call('randomkey'))", 1),
         ("return redis.call('dbsize')", 500),
     ] {
         assert_eq!(run(&mut world, &["EVAL", script, "0"]), Value::count(count), "{script}");
     }
+}
+
+/// Dramatiq does this for each dead worker.
+#[test]
+fn a_loop_over_patterns_with_one_prefix_scans_twice() {
+    let pages_for = |workers: usize| {
+        let mut world = cluster();
+        run(&mut world, &["EVAL", "for i = 1, 7 do redis.call('set', 'acks.' .. i, i) end", "0"]);
+        let script = format!(
+            "local n = 0 for i = 1, {workers} do n = n + #redis.call('keys', 'acks.' .. i .. '*') \
+             end return n"
+        );
+        world.sent.clear();
+        assert_eq!(run(&mut world, &["EVAL", &script, "0"]), Value::count(workers));
+        world.sent["page"]
+    };
+    assert_eq!(pages_for(7), 2 * pages_for(1));
 }
 
 #[test]

@@ -4,6 +4,10 @@
 //! gap from a majority of each partition, while the script holds no lock, and runs it again. The
 //! replicas apply the pattern, so only matching keys count towards the limit.
 //!
+//! Each pattern costs a pass over the bucket. A script that names a second one is probably in a
+//! loop, so the coordinator guesses that it wants the other keys with their common prefix too. It
+//! gives the guess up if those keys are many.
+//!
 //! The listing has every key that exists from the request until its reply, and none that is absent
 //! throughout. The keys that the script uses appear as its transaction sees them
 //! (`redis/eval/keys/listing.rs`).
@@ -38,6 +42,8 @@ const NARROW_SCANS_MAX: usize = 8;
 const KEY_OVERHEAD_BYTES: usize = 100;
 /// A listing takes at most one part in this many of the shard's memory.
 const MEMORY_SHARE: usize = 2;
+/// A guess may fill one part in this many of that memory.
+const GUESS_SHARE: usize = 8;
 
 /// Fills one gap in the listing of a script.
 #[derive(Debug)]
@@ -47,6 +53,7 @@ pub(super) struct Scanner {
     coverage: Coverage,
     /// What is left to ask for.
     gap: Gap,
+    is_guess: bool,
     deadline: Deadline,
 }
 
@@ -63,16 +70,19 @@ impl Scanner {
         let listing = script.listing.take().map(Arc::unwrap_or_clone);
         let parts = listing.and_then(|listing| Some((listing.keys, listing.coverage?)));
         let (keys, mut coverage) = parts.unwrap_or_default();
+        let mut is_guess = false;
         if let Gap::Keys { pattern, from, count } = &mut gap {
             *count = (GROWTH * keys.len()).max(*count);
             if coverage.ranges.len() >= NARROW_SCANS_MAX {
                 *pattern = widened(pattern, &coverage.ranges);
                 (*from, *count) = (Token(0), usize::MAX);
+            } else if let Some(wide) = guess(pattern, &coverage.ranges) {
+                (*pattern, *from, *count, is_guess) = (wide, Token(0), PAGE_KEYS_MAX, true);
             }
             let (pattern, from) = (pattern.clone(), *from);
             coverage.ranges.push(ScannedRange { pattern, from, end: Some(from) });
         }
-        Self { script, keys, coverage, gap, deadline }
+        Self { script, keys, coverage, gap, is_guess, deadline }
     }
 
     /// Asks for the count or the next page, for the `client`'s request.
@@ -113,6 +123,9 @@ impl Scanner {
                 self.coverage.count = Some(count);
                 Ok(true)
             }
+            (Reply::Page(page), _) if self.is_guess && !self.has_room_to_guess(cx, &page) => {
+                Ok(true)
+            }
             (Reply::Page(page), Gap::Keys { pattern, count, .. }) => {
                 let from = page.next;
                 let count = count.saturating_sub(self.add(cx, page)?);
@@ -123,6 +136,11 @@ impl Scanner {
             }
             _ => unreachable!("a scan is answered with a page, and a count with a number"),
         }
+    }
+
+    fn has_room_to_guess(&self, cx: &Context<'_>, page: &Page) -> bool {
+        let sizes = page.items.iter().map(|(key, _)| KEY_OVERHEAD_BYTES + key.bytes.len());
+        self.coverage.bytes + sizes.sum::<usize>() <= listed_bytes_max(cx) / GUESS_SHARE
     }
 
     /// Lists the keys of a page that lie in the script's scope, and returns their number.
@@ -140,7 +158,7 @@ impl Scanner {
                 self.coverage.bytes += KEY_OVERHEAD_BYTES + key.bytes.len();
             }
         }
-        let bytes_max = LISTED_BYTES_MAX.min(cx.memory.0 / MEMORY_SHARE);
+        let bytes_max = listed_bytes_max(cx);
         if self.coverage.bytes > bytes_max {
             return Err(aborted(format!(
                 "too many keys match to list them in a script ({bytes_max} bytes at most); send \
@@ -157,6 +175,16 @@ impl Scanner {
         let listing = Listing { bucket: script.bucket, keys, coverage: Some(coverage) };
         Transaction { listing: Some(Arc::new(listing)), ..script }
     }
+}
+
+fn listed_bytes_max(cx: &Context<'_>) -> usize {
+    LISTED_BYTES_MAX.min(cx.memory.0 / MEMORY_SHARE)
+}
+
+/// What the second pattern of a script has in common with its first, if that is a prefix.
+fn guess(pattern: &[u8], earlier: &[ScannedRange]) -> Option<Bytes> {
+    let is_second = matches!(earlier, [first] if first.pattern != pattern);
+    is_second.then(|| widened(pattern, earlier)).filter(|wide| wide != ALL_KEYS)
 }
 
 /// A pattern that includes this one and, probably, those that the script names next.
