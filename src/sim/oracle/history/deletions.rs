@@ -119,7 +119,7 @@ impl History {
 
     /// The changes of expiry whose value a delete or another value has replaced. They count as
     /// ordered before that write.
-    fn void_renewals<'a>(
+    pub(super) fn void_renewals<'a>(
         &'a self,
         partition: PartitionId,
         facts: &'a Facts,

@@ -30,7 +30,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use peerage_core::api::RequestId;
-use peerage_core::causality::{Dot, Entry, VersionVector};
+use peerage_core::causality::{Dot, Entry, EntryExt as _, VersionVector};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::BATCH_LOG_BUCKET;
 
@@ -323,7 +323,8 @@ impl History {
             if mint.value.is_none() { self.claimed_by_deletes(key) } else { Dots::default() };
         // Any writer may replace an event that is already superseded, even if its coordinator does
         // not know that yet: a token covers the event through its successors.
-        let gone: Dots = mint.replaced.iter().copied().filter(|&d| self.is_gone(key, d)).collect();
+        let is_gone = |dot: &Dot| self.is_gone(partition, key, *dot);
+        let gone: Dots = mint.replaced.iter().copied().filter(is_gone).collect();
         let nothing = Dots::default();
         let forged = self.keys.get(key).map(|facts| facts.forged.clone()).unwrap_or_default();
         let has_unseen = |seen: &Dots| {
@@ -757,9 +758,13 @@ impl History {
     }
 
     /// Whether an event was superseded, or has expired by some node's clock.
-    fn is_gone(&self, key: &Key, dot: Dot) -> bool {
-        let facts = self.keys.get(key);
-        facts.is_some_and(|facts| facts.replaced.contains(&dot) || facts.over.contains(&dot))
+    fn is_gone(&self, partition: PartitionId, key: &Key, dot: Dot) -> bool {
+        self.keys.get(key).is_some_and(|facts| {
+            facts.replaced.contains(&dot)
+                || facts.over.contains(&dot)
+                || facts.entries.get(&dot).is_some_and(Entry::is_renewal)
+                    && self.void_renewals(partition, facts).any(|&void| void == dot)
+        })
     }
 
     /// The events of a key whose causal past some node still knows.
