@@ -9,6 +9,7 @@
 //! * Stale reads, and requests that act on them, are excused until the rebuild starts.
 //! * Lost data is excused only if the log of the key has forked, or a clone has stored the key.
 //!   That lasts until the content check has run after the rebuild.
+//! * The repair of such a key may come at any time, because it needs every replica and a quiet key.
 //! * A violation that shows later must concern a write from those periods, or an older one.
 //!
 //! Nothing is excused if the node serves before its check has timed out although a replica knew
@@ -235,6 +236,7 @@ impl Rollback {
                 self.forked.insert(partition);
                 Some(LOST)
             }
+            "C3" if self.forked.contains(&partition) => Some(LOST),
             // A read is stale.
             "B1" | "Q1" | "Q2" | "S1" if self.ended_us.is_none() => Some(STALE),
             // A request has acted on a stale read.
@@ -326,7 +328,9 @@ mod tests {
         assert!(explains("T2", "new", 6, 40));
         assert!(!explains("T2", "old", 1, 40) && !explains("T2", "new", 30, 40));
         assert!(!explains("Q1", "new", 6, 17) && !explains("D1", "new", 6, 40), "nothing forked");
+        assert!(!explains("C3", "new", 90, 90), "nothing forked");
         assert!(!explains("L2", "new", 30, 30) && explains("L2", "new", 17, 17));
+        assert!(explains("C3", "new", 90, 90) && !explains("C3", "old", 90, 90));
         assert!(explains("D1", "new", 6, 40));
         assert!(!explains("D1", "new", 30, 40) && !explains("D1", "old", 1, 40));
     }
