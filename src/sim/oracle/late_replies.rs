@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use peerage_core::hash::Key;
+use peerage_core::shard::ShardLocksExt;
 
 use super::GroundTruth;
-use crate::machines::Hosts;
+use super::catch_up::position;
+use crate::machines::{Hosts, Process};
 use crate::scenario::{Context, Request};
 
 /// The error codes of a timeout; `damaged` if only corrupt replicas answered in time.
@@ -60,7 +62,7 @@ pub(crate) fn probe(truth: &GroundTruth, key: Key) -> Request {
 
 /// Notes whether a read that is under way waits for a catch-up now.
 pub(crate) fn watch_read(truth: &mut GroundTruth, hosts: &Hosts, key: &Key, now_us: u64) {
-    if awaits_catch_up(truth, hosts, key) {
+    if awaits_catch_up(truth, hosts, key) || is_locked_behind(truth, hosts, key) {
         truth.retries.held_us.insert(key.clone(), now_us);
     }
 }
@@ -73,6 +75,17 @@ fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     let clocks = || processes().filter_map(|it| Some((it, it.ready_replica(partition)?.1)));
     let mut voters = clocks().filter(|(it, _)| it.is_in_doubt(partition, key.token));
     voters.any(|(_, ahead)| clocks().any(|(_, behind)| behind.lacks(ahead) > 0))
+}
+
+/// Whether a replica has a lock in the key's partition, while a running one is behind in the log.
+/// The lock ends only with an entry that enough replicas have caught up to.
+fn is_locked_behind(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
+    let partition = truth.partition(key);
+    let positions = || (0..hosts.len()).filter_map(|place| position(hosts, place, partition));
+    let processes = hosts.iter().filter_map(|host| host.process.as_ref());
+    let mut locks =
+        processes.flat_map(Process::running_shards).flat_map(ShardLocksExt::locking_intents);
+    positions().min() < positions().max() && locks.any(|(locked, _)| locked == partition)
 }
 
 #[cfg(test)]

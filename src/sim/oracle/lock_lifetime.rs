@@ -7,7 +7,8 @@
 //!
 //! A log may be slow to serve although it has such a majority: beside lost messages, a ring change
 //! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
-//! while the replica catches up with the log, because its lock stands in for the missing values.
+//! while the replica catches up with the log, because its lock stands in for the missing values,
+//! and while a majority of either log needs a replica that must catch up before it can vote.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,7 +21,7 @@ use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
 
 use super::GroundTruth;
 use super::catch_up::position;
-use super::majority::Topology;
+use super::majority::{Topology, is_majority_of};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
@@ -50,8 +51,9 @@ struct Orphan {
     unhindered_us: u64,
     /// What has slowed them down last.
     hindrance: Option<Cause>,
-    /// How far the log had come by the first of these times.
+    /// How far the log and that of the home had come by the first of these times.
     goal: Option<Dot>,
+    home_goal: Option<Dot>,
     bound_us: u64,
 }
 
@@ -103,21 +105,26 @@ impl LockLifetimes {
             let is_current = |orphan: &Orphan| orphan.servable_us >= truth.health.topology_since_us;
             let mut orphan = known.get(&holding).copied().filter(is_current).unwrap_or_else(|| {
                 env.books.judge("SP7 a lock without an owner was timed");
-                let goal =
-                    (0..hosts.len()).filter_map(|other| position(hosts, other, partition)).max();
+                let end =
+                    |id| (0..hosts.len()).filter_map(|other| position(hosts, other, id)).max();
                 Orphan {
                     servable_us: now_us,
                     unhindered_us: now_us,
                     hindrance: None,
-                    goal,
+                    goal: end(partition),
+                    home_goal: end(intent.home),
                     bound_us,
                 }
             });
+            let lacks_voters = [(partition, orphan.goal), (intent.home, orphan.home_goal)]
+                .into_iter()
+                .any(|log| lacks_voters(&truth.health.topology, hosts, layout, place, log));
             let hindrances = [
                 (is_lossy, "lost messages"),
                 (has_unseen_fault, "a fault that the nodes cannot see"),
                 (layout.is_changing(), "a ring change"),
                 (position(hosts, place, partition) < orphan.goal, "catching up"),
+                (lacks_voters, "a voter that is catching up"),
             ];
             if let Some((_, name)) = hindrances.into_iter().find(|(applies, _)| *applies) {
                 orphan.hindrance = Some(Cause::new(name, orphan.servable_us..=now_us).at(place));
@@ -152,6 +159,19 @@ fn orphans(hosts: &Hosts) -> Vec<Holding> {
     }
     all.retain(|(.., intent)| !runs(intent.owner));
     all
+}
+
+/// Whether too few of the replicas that work with `place` have applied a log up to its goal.
+fn lacks_voters(
+    topology: &Topology,
+    hosts: &Hosts,
+    layout: &Layout,
+    place: Place,
+    (id, goal): (PartitionId, Option<Dot>),
+) -> bool {
+    let mut voters = topology.majority(hosts, layout, id, place).unwrap_or_default();
+    voters.retain(|node| position(hosts, hosts.places[node], id) >= goal);
+    !is_majority_of(&voters, layout.replica_set(id))
 }
 
 /// Whether each healthy node takes just those members for reachable that can work with it.
