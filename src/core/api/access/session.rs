@@ -211,8 +211,8 @@ impl Default for Shown {
 
 impl Shown {
     /// Removes and returns the remembered context of a key and the time of the read.
+    #[allow(clippy::needless_bitwise_bool, reason = "an early exit would prevent vectorization")]
     fn take(&mut self, token: Token) -> Option<(WriteContext, Mono)> {
-        // No early exit, so that the compiler can vectorize the comparison.
         let wanted = mark(token);
         if self.values.is_empty()
             || !self.marks.iter().fold(false, |found, &mark| found | (mark == wanted))

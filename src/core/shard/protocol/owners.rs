@@ -45,6 +45,7 @@ impl Owner {
 
 impl OwnerMessage {
     /// Addresses the message to a shard, by the first partition that would belong to that shard.
+    #[allow(clippy::unnecessary_box_returns, reason = "envelopes travel in boxes")]
     pub(crate) fn addressed_to(self, shard: ShardId) -> Box<Envelope> {
         Envelope::boxed(PartitionId(shard.0), Body::Owner(self))
     }
