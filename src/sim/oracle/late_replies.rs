@@ -77,15 +77,14 @@ fn awaits_catch_up(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     voters.any(|(_, ahead)| clocks().any(|(_, behind)| behind.lacks(ahead) > 0))
 }
 
-/// Whether a replica has a lock in the key's partition, while a running one is behind in the log.
-/// The lock ends only with an entry that enough replicas have caught up to.
+/// Whether a replica has a lock on a key, while a running one is behind in the log. The lock ends
+/// only with an entry that enough replicas have caught up to.
 fn is_locked_behind(truth: &GroundTruth, hosts: &Hosts, key: &Key) -> bool {
     let partition = truth.partition(key);
     let positions = || (0..hosts.len()).filter_map(|place| position(hosts, place, partition));
     let processes = hosts.iter().filter_map(|host| host.process.as_ref());
-    let mut locks =
-        processes.flat_map(Process::running_shards).flat_map(ShardLocksExt::locking_intents);
-    positions().min() < positions().max() && locks.any(|(locked, _)| locked == partition)
+    let mut shards = processes.flat_map(Process::running_shards);
+    positions().min() < positions().max() && shards.any(|it| it.has_lock(partition, key.token))
 }
 
 #[cfg(test)]

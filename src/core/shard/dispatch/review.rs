@@ -7,7 +7,7 @@ use crate::hash::{BucketId, PartitionId, Token};
 use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::{Output, Seq};
 use crate::shard::replica::partition::locks::LockingIntent;
-use crate::shard::replica::{Condition, Duty, Table};
+use crate::shard::replica::{Condition, Duty, Keys, Table};
 use crate::time::{Mono, Now};
 
 /// The status of a shard at one instant.
@@ -70,6 +70,11 @@ pub impl Shard {
         let all = self.shared.partitions.iter();
         all.flat_map(|owned| owned.locks.intents().map(move |intent| (owned.id(), intent)))
             .collect()
+    }
+
+    /// Whether an intent or a guard keeps reads of this token waiting.
+    fn has_lock(&self, id: PartitionId, token: Token) -> bool {
+        self.shared.partitions.owned(id).is_some_and(|owned| owned.locks.cover(Keys::At(token)))
     }
 
     /// Whether this shard of the owner's node still coordinates the owner's transaction.
