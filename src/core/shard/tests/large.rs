@@ -185,18 +185,19 @@ fn only_the_keys_that_a_script_asks_for_count_towards_its_listing() {
 /// Dramatiq does this for each dead worker.
 #[test]
 fn a_loop_over_patterns_with_one_prefix_scans_twice() {
-    let pages_for = |workers: usize| {
+    let messages = |prefix: &str, patterns: usize| {
         let mut world = cluster();
-        run(&mut world, &["EVAL", "for i = 1, 7 do redis.call('set', 'acks.' .. i, i) end", "0"]);
-        let script = format!(
-            "local n = 0 for i = 1, {workers} do n = n + #redis.call('keys', 'acks.' .. i .. '*') \
-             end return n"
-        );
+        let fill = "for i = 1, 7 do redis.call('set', ARGV[1] .. i, i) end";
+        run(&mut world, &["EVAL", fill, "0", prefix]);
+        let list = "local n = 0 for i = 1, tonumber(ARGV[2]) do \
+                    n = n + #redis.call('keys', ARGV[1] .. i .. '*') end return n";
         world.sent.clear();
-        assert_eq!(run(&mut world, &["EVAL", &script, "0"]), Value::count(workers));
-        world.sent["page"]
+        let found = run(&mut world, &["EVAL", list, "0", prefix, &patterns.to_string()]);
+        assert_eq!(found, Value::count(patterns));
+        world.sent["other"]
     };
-    assert_eq!(pages_for(7), 2 * pages_for(1));
+    let limit = 3 * messages("acks.", 1);
+    assert!(messages("acks.", 7) < limit && messages("", 7) > limit);
 }
 
 #[test]

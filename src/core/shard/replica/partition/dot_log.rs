@@ -282,11 +282,11 @@ impl Event {
 mod tests {
     use super::*;
     use crate::api::{Cause, RequestId};
-    use crate::causality::{Actor, Dots, Object};
+    use crate::causality::{Actor, Dots, NodeTag, Object};
     use crate::hash::PartitionId;
 
     fn dot(seq: u64) -> Dot {
-        Dot { actor: Actor(1), seq }
+        Dot { actor: Actor::new(NodeTag(7), 1), seq }
     }
 
     fn clock(dots: &[u64]) -> PartitionClock {
