@@ -180,14 +180,15 @@ impl Env<'_, '_> {
         if is_applied && !self.owned().undo.is_torn() {
             return true;
         }
-        // Where a plain read waits for no vote, only the values show a write after a power loss.
-        let is_only_proof = !self.quorums.has_primary
+        // Plain reads ignore votes with two replicas, and before the first write of a log. So the
+        // values themselves must survive a power loss, at every durability level.
+        let needs_sync = !self.quorums.has_primary
             && (!self.quorums.has_doubts() || clock.newest_log_actor().is_none());
         let (records, is_finished) = self.merge(entry);
         if !records.is_empty() {
             self.cx.partitions.store(self.cx.table, records, None);
             self.cx.table.allow_delay();
-            if is_only_proof {
+            if needs_sync {
                 self.cx.table.require_sync();
             }
         }
