@@ -32,6 +32,28 @@ fn five_nodes_in_a_seed_ring_form_one_cluster() {
     bootstrap_in_a_ring(&[3, 0, 4, 2, 1], gap);
 }
 
+/// The node that has been waiting dials again soon after the other has linked to it. Replacing
+/// the link would lose the requests on it.
+#[test]
+fn a_late_dial_does_not_replace_a_link_that_is_up() {
+    let mut nodes = Node::cluster(2, &["--partitions", "16", "--replicas", "2"]);
+    let links = |node: &Node| node.printed().matches("peer link is up").count();
+    // In rare cases both confirm at once, and one link must go.
+    let mut keeps_its_link = |first: usize| {
+        nodes.iter_mut().for_each(Node::kill);
+        nodes[first].start();
+        let_pass(Duration::from_millis(500));
+        let before = links(&nodes[first]);
+        nodes[1 - first].start();
+        Node::wait_connected(&nodes);
+        let_pass(Duration::from_millis(500));
+        links(&nodes[first]) == before + 1
+    };
+    for first in [0, 1] {
+        assert!((0..2).any(|_| keeps_its_link(first) && keeps_its_link(first)));
+    }
+}
+
 /// Starts nodes that each have the next one as their seed, and checks that they form one cluster.
 fn bootstrap_in_a_ring(order: &[usize], gap: Duration) {
     let mut nodes = Node::several(order.len());

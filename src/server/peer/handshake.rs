@@ -9,9 +9,10 @@
 //! If the nodes share a secret, they authenticate first (see `auth`), and the hello must come from
 //! the authenticated node.
 //!
-//! If two nodes dial each other at once, each lane keeps the connection dialled by the smaller node
-//! id; both sides decide this independently. A connection from a newer generation of a node (after
-//! a restart) replaces all connections of the older one.
+//! Replacing a link loses the messages on it, so a dialler that already has a control link to the
+//! answerer does not confirm. If two nodes confirm at once, each lane keeps the connection dialled
+//! by the smaller node id; both sides decide this independently. A connection from a newer
+//! generation of a node (after a restart) replaces all connections of the older one.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -52,6 +53,15 @@ struct PeerConnection {
     secret: Option<Secret>,
 }
 
+/// What the dialler learns from a handshake.
+struct Greeted {
+    hello: Hello,
+    protocol: u8,
+    received: BytesMut,
+    /// Whether the connection was left unconfirmed, because the nodes are already linked.
+    is_spare: bool,
+}
+
 /// The outcome of registering a connection as a link.
 enum Registration {
     /// The connection is now a link.
@@ -64,9 +74,9 @@ enum Registration {
 
 /// Dials a control link to `addr`, and returns the id of the node that answered.
 pub(crate) async fn dial(control: &Rc<Control>, addr: &str) -> Result<NodeId, String> {
-    let met = connect_and_handshake(control, addr, Lane::Control).await?;
+    let (met, is_spare) = connect_and_handshake(control, addr, Lane::Control).await?;
     let (node, hello, protocol) = (met.hello.node, met.hello.clone(), met.protocol);
-    match register(control, met) {
+    match if is_spare { Registration::Spare } else { register(control, met) } {
         Registration::Registered(link) => {
             control.on_link_up(hello, protocol, Some(addr.to_owned()));
             let lanes = control.shared.shard_count().min(LANES_MAX);
@@ -115,7 +125,7 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
         if current.is_none_or(|link| link.id != parent.id) {
             return;
         }
-        if let Ok(met) = connect_and_handshake(&control, &addr, lane).await
+        if let Ok((met, _)) = connect_and_handshake(&control, &addr, lane).await
             && met.hello.node == parent.node
             && let Registration::Registered(link) = register(&control, met)
         {
@@ -125,12 +135,13 @@ async fn keep_lane(control: Rc<Control>, addr: String, parent: Arc<Link>, lane: 
     }
 }
 
-/// Connects and runs the handshake, with each secret in turn until the peer accepts one.
+/// Connects and runs the handshake, with each secret in turn until the peer accepts one. Also
+/// returns whether the connection is a spare, which only that of a control link can be.
 async fn connect_and_handshake(
     control: &Rc<Control>,
     addr: &str,
     lane: Lane,
-) -> Result<PeerConnection, String> {
+) -> Result<(PeerConnection, bool), String> {
     let timed_out = |_elapsed| String::from("handshake timed out");
     let mut secrets = control.shared.security.secrets().into_iter();
     loop {
@@ -155,10 +166,11 @@ async fn connect_and_handshake(
         }
         let (claim, secret) = proven.map(|it| (it.claim, it.secret)).unzip();
         let greeting = handshake_as_dialer(control, &mut stream, received, claim, addr, lane);
-        let (hello, protocol, received) =
+        let Greeted { hello, protocol, received, is_spare } =
             timeout_at(deadline, greeting).await.map_err(timed_out)??;
         let dialer = control.shared.identity.node;
-        return Ok(PeerConnection { stream, received, hello, protocol, lane, dialer, secret });
+        let met = PeerConnection { stream, received, hello, protocol, lane, dialer, secret };
+        return Ok((met, is_spare));
     }
 }
 
@@ -170,7 +182,7 @@ async fn handshake_as_dialer(
     claim: Option<Claim>,
     addr: &str,
     lane: Lane,
-) -> Result<(Hello, u8, BytesMut), String> {
+) -> Result<Greeted, String> {
     let dialed = (lane == Lane::Control).then(|| addr.to_owned());
     if !control.may_send_hello() {
         return Err(String::from("this node is still starting"));
@@ -202,8 +214,13 @@ async fn handshake_as_dialer(
     if !control.shared.connects(&hello.name) {
         return Err(format!("the link to {} is cut", hello.name));
     }
-    say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
-    Ok((hello, protocol, received))
+    let current = control.shared.peers.control(hello.node);
+    let is_spare = lane == Lane::Control
+        && current.is_some_and(|link| link.generation == hello.generation && !link.is_closed());
+    if !is_spare {
+        say(stream, Frame::HelloAck(Greeting::new(lane, control.hello()))).await?;
+    }
+    Ok(Greeted { hello, protocol, received, is_spare })
 }
 
 /// The answerer's half of the handshake.
