@@ -13,7 +13,7 @@
 //! A late batch with a client's id reads at least its first key. It is left to another leader if a
 //! replica knows that id, or if no majority confirms that it is new.
 
-use super::failover;
+use super::{BatchOp, Stage, failover};
 use crate::api::deadline::Deadline;
 use crate::api::{Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Request, RequestId};
 use crate::causality::Actor;
@@ -25,8 +25,12 @@ use crate::shard::replication::dedup::old_ids;
 use crate::shard::replication::write::pre_read;
 use crate::shard::view::{Demand, Quorum, ReplicaSet, ShardView};
 
-/// Reads in flight at a time; far fewer than may wait for the disk at a shard.
-const WINDOW: usize = 128;
+/// The most reads that one batch has in flight.
+const WINDOW_MAX: usize = 128;
+/// The reads that the batches of one shard share; far fewer than may wait for the disk at a shard.
+const SHARED_READS: usize = 384;
+/// The reads that a batch may have in flight even if others have taken all the shared ones.
+const WINDOW_MIN: usize = 16;
 
 /// The pre-reads of one batch.
 #[derive(Debug)]
@@ -34,6 +38,8 @@ pub(super) struct PreReads {
     /// The keys whose read has not started, each with the name of its write if a node retries it.
     left: Vec<(Key, Option<Actor>)>,
     in_flight: usize,
+    /// The most reads in flight.
+    window: usize,
     /// When the batch goes ahead without the remaining reads.
     deadline: Deadline,
     /// The id of the batch, if it may be a retry.
@@ -94,6 +100,7 @@ impl PreReads {
         let must_win =
             !is_replay && pre_read::needs_majority(cx.view, request, &replica_set).ok()?;
         let reads = Self {
+            window: if left.len() > WINDOW_MIN { free_window(cx) } else { WINDOW_MIN },
             left,
             in_flight: 0,
             deadline,
@@ -131,7 +138,7 @@ impl PreReads {
         let node = cx.view.me().expect("a shard that leads a batch knows its node");
         let left_ms = self.deadline.left_ms(cx.now.mono);
         while left_ms > 0
-            && self.in_flight < WINDOW
+            && self.in_flight < self.window
             && let Some((key, name)) = self.left.pop()
         {
             let get = Request::new(Op::Get { key });
@@ -143,4 +150,13 @@ impl PreReads {
         }
         self.in_flight == 0
     }
+}
+
+/// The window of a new batch, beside the reads of the others.
+fn free_window(cx: &Context<'_>) -> usize {
+    let in_flight = |batch: &BatchOp| {
+        if let Stage::Reading(reads) = &batch.stage { reads.in_flight } else { 0 }
+    };
+    let taken: usize = cx.operations.iter().map(in_flight).sum();
+    SHARED_READS.saturating_sub(taken).clamp(WINDOW_MIN, WINDOW_MAX)
 }

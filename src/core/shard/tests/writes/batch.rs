@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rand::RngExt;
 
-use crate::api::{Attempt, BatchKind, Consistency, Fault, Item, Op, Reply, Request, WriteContext};
+use crate::api::{
+    Attempt, BatchKind, Consistency, Expiry, Fault, Item, Op, Reply, Request, WriteContext,
+};
 use crate::fuzz::scaled;
 use crate::hash::Key;
-use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BATCHES_BYTES_MAX, PARKED_INPUTS_MAX};
 use crate::shard::protocol::{CallId, HoldWork, Input, Message, ShardId, Ticket};
 use crate::shard::tests::harness::world::{Faults, World, get, node_id, put};
 use crate::time::Mono;
@@ -67,6 +69,31 @@ fn a_batch_is_read_back_through_every_node() {
         }
         world.heal();
         world.check_converged(&keys);
+    }
+}
+
+#[test]
+fn the_reads_of_pipelined_batches_fit_into_the_queue_for_the_disk() {
+    let (mut world, keys) = (World::new(1, 3, 1, 3, 8, slow(100)), keys(16 * 150));
+    for part in keys.chunks(150) {
+        assert!(written(&world.call(0, batch(part, 0)), 150));
+    }
+    world.run();
+    let mut tickets = Vec::new();
+    for part in keys.chunks(150) {
+        let mut request = batch(part, 1);
+        let Op::Batch { items, .. } = &mut request.op else { unreachable!() };
+        items.iter_mut().for_each(|item| item.expiry = Expiry::After(3_600_000));
+        tickets.push(world.ask(0, 0, request));
+    }
+    let mut operations = 0;
+    while tickets.iter().any(|ticket| !world.replies.contains_key(ticket)) {
+        operations = operations.max(world.nodes[0].units[0].shard.waiting().0);
+        assert!(world.step_once());
+    }
+    assert!((150..PARKED_INPUTS_MAX).contains(&operations), "{operations}");
+    for ticket in tickets {
+        assert!(written(&world.replies[&ticket], 150), "{:?}", world.replies[&ticket]);
     }
 }
 
