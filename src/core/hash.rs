@@ -198,8 +198,8 @@ impl PartitionId {
 /// A key with its position on the ring.
 ///
 /// Keys are ordered by token first, so sorted collections of keys follow the ring.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "(Token, BucketId, Bytes)", into = "(Token, BucketId, Bytes)")]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(from = "(Token, BucketId, Bytes)")]
 pub struct Key {
     /// The key's position on the ring.
     pub token: Token,
@@ -235,6 +235,12 @@ impl Key {
 impl From<(Token, BucketId, Bytes)> for Key {
     fn from((token, bucket, bytes): (Token, BucketId, Bytes)) -> Self {
         Self::at(token, bucket, bytes)
+    }
+}
+
+impl Serialize for Key {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.token, self.bucket, &self.bytes).serialize(serializer)
     }
 }
 

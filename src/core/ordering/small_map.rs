@@ -62,6 +62,22 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
+    /// Like `entry(key).or_insert_with(value)`.
+    #[inline]
+    pub(crate) fn get_or_insert_with(&mut self, key: K, value: impl FnOnce() -> V) -> &mut V {
+        if let Self::Inline(only) = self
+            && let Some(first) = only.take_if(|it| it.0 != key)
+        {
+            let mut tree = BTreeMap::new();
+            tree.extend([first]);
+            *self = Self::Tree(tree);
+        }
+        match self {
+            Self::Inline(only) => &mut only.get_or_insert_with(|| (key, value())).1,
+            Self::Tree(tree) => tree.entry(key).or_insert_with(value),
+        }
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> + Clone {
         match self {
             Self::Inline(only) => Entries::Inline(only.as_ref().map(|it| (&it.0, &it.1))),
@@ -142,6 +158,14 @@ impl<T, I: Iterator<Item = T>> Iterator for Entries<T, I> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_inserted_only_for_a_new_key() {
+        let mut map = SmallMap::default();
+        let found = [(2, 0), (2, 1), (1, 2), (2, 3), (1, 4)]
+            .map(|(key, value)| *map.get_or_insert_with(key, || value));
+        assert_eq!(found, [0, 0, 2, 0, 2]);
+    }
 
     #[test]
     fn it_agrees_with_a_tree_in_both_forms() {

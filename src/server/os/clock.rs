@@ -35,7 +35,8 @@ impl Clock {
 
     /// The current monotonic time.
     pub(crate) fn mono(self) -> Mono {
-        Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
+        let elapsed = self.start.elapsed();
+        Mono(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
     }
 
     /// Converts `at` to an instant for Tokio's timers.

@@ -504,10 +504,7 @@ impl Workspace {
     /// Gives the next dot to a key.
     pub(super) fn next_dot(&mut self, key: &Key) -> (Dot, &mut Object) {
         self.last.seq += 1;
-        match self.written.get_mut(key) {
-            Some(dots) => dots.push(self.last),
-            None => self.written.insert(key.clone(), vec![self.last]),
-        }
+        self.written.get_or_insert_with(key.clone(), || Vec::with_capacity(1)).push(self.last);
         let object = self.objects.get_mut(key).expect("a key is read before it is written");
         object.ctx.raise_to(self.last);
         (self.last, object)

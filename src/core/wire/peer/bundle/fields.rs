@@ -22,8 +22,8 @@ use crate::shard::{Ballot, Packer, pack};
 const TWO_BYTES: u8 = 253;
 const FOUR_BYTES: u8 = 254;
 const EIGHT_BYTES: u8 = 255;
-/// The most elements that are allocated before they have been read.
-const RESERVED_MAX: usize = 64;
+/// The most elements that are allocated before they have been read. An entry of a flush fits.
+const RESERVED_MAX: usize = 320;
 
 /// A type that can be part of a bundle.
 pub(super) trait Field: Sized {

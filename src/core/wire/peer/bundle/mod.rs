@@ -31,6 +31,8 @@ const PROTOCOL: u8 = 5;
 const BUNDLE_BYTES: usize = 64 * 1024;
 /// The bytes before the first message.
 const START_BYTES: usize = HEADER_BYTES + size_of::<u16>();
+/// The room that a group gets once it has more than a few messages.
+const ENVELOPES_LIKELY: usize = 48;
 
 type Envelopes = SmallVec<[Box<Envelope>; 4]>;
 
@@ -58,7 +60,12 @@ impl Bundler {
     pub fn add(&mut self, to: NodeId, message: Message) {
         let (epoch, envelope) = message.into_consensus().expect("the caller has checked its kind");
         match self.groups.iter_mut().find(|(address, _)| *address == (to, epoch)) {
-            Some((_, envelopes)) => envelopes.push(envelope),
+            Some((_, envelopes)) => {
+                if envelopes.len() == envelopes.capacity() {
+                    envelopes.reserve(ENVELOPES_LIKELY);
+                }
+                envelopes.push(envelope);
+            }
             None => self.groups.push(((to, epoch), smallvec::smallvec![envelope])),
         }
     }
