@@ -241,7 +241,8 @@ impl Wal {
         let next = *next;
         let answered = asked.remove(&shard).unwrap_or_default();
         let done = asked.is_empty();
-        for (candidate, liveness) in answered.into_iter().zip(records) {
+        let needed = self.needed_tombstones(&compaction.victims, &answered, records);
+        for ((candidate, liveness), is_needed) in answered.into_iter().zip(records).zip(needed) {
             let Candidate { header, place, bytes, stamp, .. } = candidate;
             if header.kind == Kind::Votes {
                 if *liveness == Liveness::Live {
@@ -251,7 +252,7 @@ impl Wal {
             }
             let stays = match (header.kind, liveness) {
                 (Kind::Write | Kind::Value, Liveness::Live) => true,
-                (Kind::Forget, Liveness::Unknown) => self.may_matter(&compaction.victims, &header),
+                (Kind::Forget, Liveness::Unknown) => is_needed,
                 (_, Liveness::Live | Liveness::Replaced | Liveness::Unknown) => false,
             };
             sometimes!("a compaction dropped a dead record", !stays);
@@ -321,20 +322,39 @@ impl Wal {
         self.clock_records.get(&partition).is_some_and(|newest| lsn <= newest.0)
     }
 
-    /// Whether a tombstone may still hide an older record of its key in another segment.
-    fn may_matter(&self, victims: &[u32], forget: &Header) -> bool {
-        // The filters leave out the keys of Votes records.
-        let may_hide_vote = [ACCEPTOR_BUCKET, TOKEN_TOMBSTONE_BUCKET].contains(&forget.bucket);
-        let may_hold = |held: &SegmentInfo| {
+    /// For each record, whether it is a tombstone that may still hide an older record of its key in
+    /// another segment. One filter is asked about all of them in a row, so it stays in the cache.
+    fn needed_tombstones(
+        &self,
+        victims: &[u32],
+        candidates: &[Candidate],
+        records: &[Liveness],
+    ) -> Vec<bool> {
+        let mut is_needed = vec![false; candidates.len()];
+        let mut open: Vec<(usize, &Header)> = (candidates.iter().map(|it| &it.header).zip(records))
+            .enumerate()
+            .filter(|(_, (header, it))| header.kind == Kind::Forget && **it == Liveness::Unknown)
+            .map(|(index, (header, _))| (index, header))
+            .collect();
+        let others = self.segments.files.values();
+        for held in others.filter(|held| !victims.contains(&held.number()) && !held.spare) {
+            if open.is_empty() {
+                break;
+            }
             let filter = self.segments.filters.get(&held.number()).filter(|_| !held.damaged);
-            may_hide_vote && !held.segment.cold
-                || filter.is_none_or(|filter| filter.may_hold(forget.token))
-        };
-        self.segments
-            .files
-            .values()
-            .filter(|held| !victims.contains(&held.number()) && !held.spare)
-            .any(|held| held.segment.lowest() < forget.lsn && may_hold(held))
+            let may_hold = |forget: &Header| {
+                // The filters leave out the keys of Votes records.
+                [ACCEPTOR_BUCKET, TOKEN_TOMBSTONE_BUCKET].contains(&forget.bucket)
+                    && !held.segment.cold
+                    || filter.is_none_or(|filter| filter.may_hold(forget.token))
+            };
+            let lowest = held.segment.lowest();
+            open.retain(|&(index, forget)| {
+                is_needed[index] = lowest < forget.lsn && may_hold(forget);
+                !is_needed[index]
+            });
+        }
+        is_needed
     }
 
     /// Processes a slice read from an old segment.
