@@ -44,7 +44,7 @@ impl Publisher {
             durable = true;
         }
         let recall = rollback.status();
-        if durable && !rollback.is_checking() {
+        if durable && !rollback.is_checking() && cx.refused.is_none() {
             self.minting = Some(cx.generation);
             if planted(Bug::CounterResumed) || planted(Bug::ActorKept) {
                 self.minting = Some(1);

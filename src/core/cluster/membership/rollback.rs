@@ -93,6 +93,8 @@ pub(crate) struct RollbackDetector {
     has_lost_start: bool,
     /// This start has found a rollback.
     has_found_loss: bool,
+    /// The node stops as soon as its new epoch is durable.
+    is_stopping: bool,
     /// What the shell must keep in the data directory.
     restored: Option<Restored>,
     /// No rebuild has begun since `restored` was set.
@@ -155,6 +157,7 @@ impl RollbackDetector {
             skipped,
             has_lost_start: false,
             has_found_loss: false,
+            is_stopping: false,
             restored: None,
             must_rebuild: false,
             at_risk: Vec::new(),
@@ -446,9 +449,11 @@ impl RollbackDetector {
         }
     }
 
-    /// Gives the verdict that waited for a layout to become durable.
+    /// Gives the verdict that waited for a layout or an epoch to become durable.
     pub(crate) fn on_durable(&mut self, cx: &mut Context) {
-        if self.is_catching_up {
+        if self.is_stopping {
+            self.stop_for_rebuild(cx);
+        } else if self.is_catching_up {
             self.check(cx);
         }
     }
@@ -493,8 +498,16 @@ impl RollbackDetector {
     fn stop_for_rebuild(&mut self, cx: &mut Context) {
         sometimes!("a rollback was detected after the startup check");
         self.set_restored(Restored::InTime);
-        // A start that has rebuilt served nothing stale, and only needs a higher epoch.
-        if !self.has_found_loss {
+        if self.has_found_loss {
+            // A start that has rebuilt served nothing stale, and only needs a higher epoch. It
+            // stores that first, or a next start that hears no member in time would end here too.
+            if !std::mem::replace(&mut self.is_stopping, true) {
+                self.begin_epoch(cx);
+            }
+            if !cx.may_send_hello() {
+                return;
+            }
+        } else {
             self.report_too_late(cx);
         }
         let text = "this node's data directory is older than what the other members know of it, \

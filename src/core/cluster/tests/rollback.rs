@@ -465,6 +465,41 @@ fn the_last_witness_reveals_a_loss_even_if_its_first_answers_are_lost() {
 }
 
 #[test]
+fn a_rebuilding_node_that_learns_of_later_epochs_stops_only_once() {
+    let mut world = bootstrapped(3);
+    world.back_up(1);
+    // Each rebuild skips epochs, which the others remember.
+    for _ in 0..12 {
+        world.write(1, 100);
+        world.run_ms(2_000);
+        world.kill(1);
+        world.restore(1);
+        world.start(1);
+        world.run_ms(3_000);
+    }
+    world.kill(1);
+    // A node that hears nobody may take a lower epoch than before, so the world must forget those.
+    let copy = world.nodes[1].copy.take();
+    world.forget(1);
+    world.nodes[1].copy = copy;
+    world.restore(1);
+    let start_unheard = |world: &mut World| {
+        world.nodes[1].restored = Some(Restored::InTime);
+        world.cut(0, 1);
+        world.cut(1, 2);
+        world.start(1);
+        world.run_ms(4_000);
+        assert!(is_rebuilding(world, 1), "{}", world.describe());
+        world.heal();
+        world.run_ms(3_000);
+    };
+    start_unheard(&mut world);
+    assert!(refusal_of(&world, 1).starts_with("memory_lost"));
+    start_unheard(&mut world);
+    assert!(world.is_up(1) && world.reaches(0, 1), "{}", world.describe());
+}
+
+#[test]
 fn crashes_around_the_end_of_the_check_never_look_like_a_rollback() {
     let mut world = bootstrapped(3);
     world.sync_us_max = 30_000;
