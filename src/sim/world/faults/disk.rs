@@ -52,7 +52,9 @@ impl Disks<'_> {
             }
             DiskFault::Stuck(span_us) => {
                 self.env.tally.disks_slow += 1;
-                host.disk_faults.stuck_until_us = now_us + span_us;
+                // What is already stuck stays so until its own time.
+                let until_us = &mut host.disk_faults.stuck_until_us;
+                *until_us = (now_us + span_us).max(*until_us);
             }
         }
         !matches!(fault, DiskFault::Error(_) | DiskFault::Death(_) | DiskFault::Astray(_))

@@ -136,7 +136,8 @@ impl World {
             Fault::Heal => self.env.network.heal(),
             Fault::Pause(place, span_us) => {
                 self.env.tally.pauses += 1;
-                self.hosts[place].paused_until_us = self.env.now_us + span_us;
+                let until_us = &mut self.hosts[place].paused_until_us;
+                *until_us = (self.env.now_us + span_us).max(*until_us);
             }
             Fault::Clock(place, jump_ms) => {
                 self.env.tally.clock_jumps += 1;
