@@ -75,6 +75,8 @@ EXCUSE_CEILINGS = {
     "a secondary was cut off from a working primary": 4,
     "a sick node stalled with a convergent write in flight": 4,
     "a waiting write outlasted a tiny table of request ids": 4,
+    "a majority was cut off before a ring change ended": 1,
+    "a write timed out behind a transaction of distant sites": 1,
     "health missed a bad link, or a slow or damaged node": 4,
 }
 # The coverage points that show a bound of src/core/bounds.rs being crossed.

@@ -45,6 +45,7 @@ const FLAWLESS: &str = "V5 one sick replica fails nothing";
 /// Time for a failure to be detected.
 const NOTICE_US: u64 = 3_000_000;
 /// No node relays requests, and one secondary must not unseat a primary that serves the others.
+const UNINFORMED: Reason = Reason::delay("a majority was cut off before a ring change ended");
 const NO_PRIMARY: Reason = Reason::delay("a secondary was cut off from a working primary");
 /// Keys that the probers use, enough to reach most partitions.
 const KEYS: u32 = 16;
@@ -209,9 +210,27 @@ impl Probe {
         Some(Cause::new("partition or clog", health.topology_since_us..=io.env.now_us).at(primary))
     }
 
+    /// The cut that keeps the majority in a ring change which the others have ended. For all that
+    /// it knows, the old replicas still serve the key.
+    fn cut_from_newest_layout(&self, io: &Io<'_>) -> Option<Cause> {
+        let (health, majority) = (&io.truth.health, self.majority(io)?);
+        let topology = &health.topology;
+        let group: Vec<Place> = majority.iter().map(|node| io.hosts.places[node]).collect();
+        let is_heard = |place: &Place| group.iter().any(|&it| topology.are_linked(it, *place));
+        let known = (0..io.hosts.len()).filter(is_heard).filter_map(|it| io.hosts[it].layout());
+        let known = known.max_by_key(|layout| layout.epoch)?;
+        let id = io.truth.partition(&self.key);
+        (known.is_changing() && topology.majority(io.hosts, known, id, self.via).is_none())
+            .then(|| Cause::new("partition or clog", health.topology_since_us..=io.env.now_us))
+    }
+
     fn report(&self, io: &mut Io<'_>) {
         let cause = self.cut_from_primary(io);
         if io.env.books.excuse(NO_PRIMARY, &self.key, cause) {
+            return;
+        }
+        let cause = self.cut_from_newest_layout(io);
+        if io.env.books.excuse(UNINFORMED, &self.key, cause) {
             return;
         }
         let Self { key, via, last_error, .. } = self;

@@ -8,6 +8,9 @@
 //!
 //! Some clients repeat a write that has succeeded. If it returns old values, the repeat ends as
 //! unknown on an idle cluster too. Nodes never repeat such a write themselves.
+//!
+//! Between distant sites, a transaction can hold a key for longer than a write may take. That
+//! write is stored, and cannot be acknowledged before the transaction ends.
 
 use peerage_core::api::Subcode;
 use peerage_core::bounds::Bound;
@@ -15,11 +18,15 @@ use peerage_core::limits::WRITE_TIMEOUT_MS;
 
 use crate::clients::io::Io;
 use crate::trace::excuses::{Cause, Reason};
+use crate::workloads::spanning::heartbeats::SITE_LATENCY_US_MAX;
 
 const NO_UNKNOWN: &str = "OL1 load alone causes no unknown outcome";
 const NO_STARVATION: &str = "OL2 an overloaded cluster keeps answering";
 const REPEATED: Reason = Reason::delay("a client repeated a write whose reply was not kept");
 const FORGOTTEN: Reason = Reason::delay("a waiting write outlasted a tiny table of request ids");
+const LOCKED: Reason = Reason::delay("a write timed out behind a transaction of distant sites");
+/// What the error of such a write says.
+const LOCKED_DETAIL: &str = "a transaction that may use the same key did not finish in time";
 /// The time that nodes get to find each other after a fault.
 const RECOVERY_US: u64 = 5_000_000;
 
@@ -47,6 +54,12 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
             .find(|bound| bound.get() < bound.real() && Subcode::IdTooOld.is_in(line));
         let cause = tiny.map(|bound| Cause::new(bound.name(), started_us..=io.env.now_us));
         if io.env.books.excuse_keyless(FORGOTTEN, cause) {
+            continue;
+        }
+        let is_far = io.env.options.sites().latency_max_us() > SITE_LATENCY_US_MAX;
+        let cause = (is_far && line.contains(LOCKED_DETAIL))
+            .then(|| Cause::new("the distance between sites", started_us..=io.env.now_us));
+        if io.env.books.excuse_keyless(LOCKED, cause) {
             continue;
         }
         io.truth.sample_health(io.env, io.hosts);

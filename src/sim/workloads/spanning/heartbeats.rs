@@ -32,7 +32,7 @@ const TICKS_PER_TRIAL: u32 = 16;
 /// The most writes of a client in a trial that faults may prolong.
 const UNJUDGED_WRITES_MAX: u64 = 12;
 /// Between sites that are farther apart, a transaction may outlast its client's patience.
-const SITE_LATENCY_US_MAX: u64 = 75_000;
+pub(crate) const SITE_LATENCY_US_MAX: u64 = 75_000;
 /// The shortest average pause between two writes.
 const PAUSE_US_MIN: u64 = 1_000;
 
