@@ -83,7 +83,9 @@ fn the_reads_of_pipelined_batches_fit_into_the_queue_for_the_disk() {
     for part in keys.chunks(150) {
         let mut request = batch(part, 1);
         let Op::Batch { items, .. } = &mut request.op else { unreachable!() };
-        items.iter_mut().for_each(|item| item.expiry = Expiry::After(3_600_000));
+        for item in items {
+            item.expiry = Expiry::After(3_600_000);
+        }
         tickets.push(world.ask(0, 0, request));
     }
     let mut operations = 0;
