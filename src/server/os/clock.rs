@@ -35,8 +35,7 @@ impl Clock {
 
     /// The current monotonic time.
     pub(crate) fn mono(self) -> Mono {
-        let elapsed = self.start.elapsed();
-        Mono(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()))
+        Mono(u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
     /// Converts `at` to an instant for Tokio's timers.

@@ -203,9 +203,7 @@ pub(crate) fn build_job(
     let is_ordered_flush = matches!(&request.op, Op::Conditional(command)
         if matches!(**command, Command::DeleteOld(_))
             && command.keys().any(|key| cx.view.orders_writes(key)));
-    let has_majorities = || readers.is_majority() && copies.is_majority();
-    if is_ordered_flush || is_ordered_change(&request, cx.view, &has_plain_attempt, has_majorities)
-    {
+    if is_ordered_flush || is_ordered_change(&request, cx.view, replicas, &has_plain_attempt) {
         // The leader reads as many replicas as must apply the write.
         copies = copies.at_least(readers.size());
         copies.check_reachable(cx.view)?;

@@ -43,7 +43,7 @@ use super::placement::reads_members;
 use super::{Demand, KeyPlacement, Quorum, ShardView};
 use crate::api::size::Size;
 use crate::api::{Capability, Command, Consistency, Expiry, Op, Request, WriteContext};
-use crate::causality::{ActorExt, Object};
+use crate::causality::{ActorExt, NodeId, Object};
 use crate::hash::Key;
 use crate::planted::{Bug, ExtraBug, planted};
 pub(crate) use calls::{Isolation, may_share_log, plan_isolation, resolve_read};
@@ -195,11 +195,7 @@ fn plan_write(request: &Request, key: &Key, view: &ShardView, facts: Facts<'_>) 
             may_be_ordered(request, key, view, facts.has_plain_attempt)
                 && may_wait_for_log(request, view, &place)
         } else {
-            is_ordered_change(request, view, facts.has_plain_attempt, || {
-                let replicas = &place.replica_set;
-                Quorum::of_read(view, request, replicas).is_ok_and(Quorum::is_majority)
-                    && Quorum::of_write(view, request, replicas).is_ok_and(Quorum::is_majority)
-            })
+            is_ordered_change(request, view, &place.replica_set, facts.has_plain_attempt)
         }
     };
     // All attempts of a request with an id must take the same path, or none finds the others.
@@ -223,14 +219,16 @@ fn plan_write(request: &Request, key: &Key, view: &ShardView, facts: Facts<'_>) 
 pub(crate) fn is_ordered_change(
     request: &Request,
     view: &ShardView,
+    replicas: &[NodeId],
     has_plain_attempt: &dyn Fn(&Key) -> bool,
-    has_majorities: impl FnOnce() -> bool,
 ) -> bool {
     let (Op::Delete { key, .. } | Op::Expire { key, .. }) = &request.op else { return false };
     if planted(ExtraBug::DeleteBypassesLog) || planted(Bug::DeletedUnheard) {
         return false;
     }
-    may_be_ordered(request, key, view, has_plain_attempt) && has_majorities()
+    may_be_ordered(request, key, view, has_plain_attempt)
+        && Quorum::of_read(view, request, replicas).is_ok_and(Quorum::is_majority)
+        && Quorum::of_write(view, request, replicas).is_ok_and(Quorum::is_majority)
 }
 
 /// Whether the log may order a change to a value. One at `local` must not wait for other sites.
