@@ -3,6 +3,7 @@
 import json
 import os
 import socket
+import ssl
 import time
 from collections.abc import Sequence
 from typing import Any, Self
@@ -27,9 +28,17 @@ def request_id() -> str:
 
 
 class Stream:
-    def __init__(self, port: int, host: str = "127.0.0.1") -> None:
-        self.socket = socket.create_connection((host, port), 2 * PATIENCE)
+    def __init__(
+        self,
+        port: int,
+        host: str = "127.0.0.1",
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 2 * PATIENCE,
+    ) -> None:
+        self.socket = socket.create_connection((host, port), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.replies = self.socket.makefile("rb")
 
     def __enter__(self) -> Self:
@@ -68,8 +77,8 @@ class JsonConnection(Stream):
 class Connection(Stream):
     """RESP2, with replies decoded as text. An error reply is raised."""
 
-    def __init__(self, port: int, database: int = 0, host: str = "127.0.0.1") -> None:
-        super().__init__(port, host)
+    def __init__(self, port: int, database: int = 0, host: str = "127.0.0.1", **more: Any) -> None:
+        super().__init__(port, host, **more)
         self.call("SELECT", database)
 
     def call(self, *words: object) -> Any:

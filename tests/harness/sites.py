@@ -41,20 +41,14 @@ def ip(words, enter=()):
     return run(*enter, "ip", *words.split())
 
 
-class Site:
-    """Three nodes that are not started yet."""
+class Machine:
+    """An address that can be cut off. `enter` is the command that runs a program there."""
 
-    def __init__(self, network, name):
-        self.name, self.host, self.enter = name, "127.0.0.1", []
+    def __init__(self, network):
+        self.host, self.enter = "127.0.0.1", []
         self.wan = f"wan{next(network.numbers)}"
         if network.has_namespaces:
             self.isolate(network.cleanup)
-        flags = ["--site", name, "--insecure-i-know"]
-        self.nodes = [
-            Node(network.folder, f"{name}{number}", flags, host=self.host, prefix=self.enter)
-            for number in (1, 2, 3)
-        ]
-        network.cleanup.enter_context(running(self.nodes))
 
     def isolate(self, cleanup):
         # This process holds the namespace until its stdin is closed.
@@ -88,6 +82,20 @@ class Site:
         """The bytes and the packets exchanged with other sites so far."""
         counts = json.loads(ip(f"-json -statistics link show {self.wan}"))[0]["stats64"]
         return [counts["rx"][unit] + counts["tx"][unit] for unit in ("bytes", "packets")]
+
+
+class Site(Machine):
+    """Three nodes that are not started yet."""
+
+    def __init__(self, network, name):
+        super().__init__(network)
+        self.name = name
+        flags = ["--site", name, "--insecure-i-know"]
+        self.nodes = [
+            Node(network.folder, f"{name}{number}", flags, host=self.host, prefix=self.enter)
+            for number in (1, 2, 3)
+        ]
+        network.cleanup.enter_context(running(self.nodes))
 
     def kill(self):
         for node in self.nodes:
