@@ -84,6 +84,45 @@ fn writes_continue_while_many_deletes_are_compacted() {
     assert!((1..segments / 2).contains(&status.compactions), "{segments}: {status:?}");
 }
 
+/// Returns a node whose 3,000 keys were deleted at this rate until 1,000 were left, and the bytes
+/// of its files before.
+fn delete_most(keys_per_second: usize, calm_ms: u64) -> (Node, u64) {
+    let settings = WalConfig { calm_ms, ..config(1, SEGMENT_BYTES) };
+    let mut node = Node::start(settings, MemoryDisk::default(), 0);
+    for number in 0..3_000 {
+        put(&mut node, number);
+        node.settle();
+    }
+    node.pass(calm_ms);
+    let before = node.wal.status().file_bytes;
+    for step in 0..2_000 {
+        node.put(&Key::plain(format!("key {}", step * 7 % 3_000)), None);
+        node.pass(1_000 / keys_per_second as u64);
+    }
+    (node, before)
+}
+
+/// Regression: a flush copied every record twice before it deleted it.
+#[test]
+fn a_mass_delete_is_compacted_after_its_end_even_if_writes_go_on() {
+    let (mut node, before) = delete_most(20, COMPACTION_IDLE_MS);
+    assert_eq!(node.wal.status().moved_bytes, 0);
+    for _ in 0..21 {
+        node.put(&Key::plain("busy"), Some(b"short"));
+        node.pass(1_000);
+    }
+    let after = node.wal.status().file_bytes;
+    assert!(after < before * 3 / 4, "{after} of {before}");
+    assert_eq!(node.restart().scan().len(), 1_001);
+}
+
+#[test]
+fn slow_deletes_are_compacted_as_they_go() {
+    let (node, before) = delete_most(2, 1_000);
+    let after = node.wal.status().file_bytes;
+    assert!(after < before * 3 / 4, "{after} of {before}");
+}
+
 #[test]
 fn steps_grow_with_what_is_appended_between_them() {
     let longest = |waiting_bytes| {

@@ -9,6 +9,7 @@ use rand::Rng as _;
 use super::capacity::Capacity;
 use super::compaction::Compaction;
 use super::scrub::{Scrub, SegmentScan};
+use super::space::LiveSamples;
 use super::throttle::SLICE_BYTES;
 use super::{SegmentInfo, Wal};
 use crate::limits::RESERVE_SEGMENTS;
@@ -72,6 +73,7 @@ pub(in crate::store) struct Maintenance {
     /// The total of appended bytes at which the headroom is used up, once it has been measured.
     pub(in crate::store) appendable_until: Option<u64>,
     pub(in crate::store) capacity: Capacity,
+    pub(in crate::store) live_samples: LiveSamples,
     /// Bytes freed by compactions since retained tombstones were last re-examined.
     freed_bytes: u64,
     space_due: Mono,
@@ -397,6 +399,7 @@ impl Wal {
             return Task::None;
         }
         (self.throttle.paused_until, self.maintenance.sidecar_due) = (None, None);
+        self.sample_live_bytes(now);
         let task = if self.is_under_pressure() && self.compaction_has_work(now) {
             Task::Compact
         } else if self.sidecar_is_due(now) {

@@ -9,9 +9,13 @@
 //! A new segment is 1/24 of the live bytes, between a minimum and `segment_bytes`, and at most an
 //! eighth of `memory_bytes`. An overwritten store smaller than half of that limit gets full-size
 //! segments, which leave almost nothing to copy, if the disk has room for four.
+//!
+//! During a mass delete, the target stays where it was before. A target that fell with the live
+//! bytes would make compaction copy the records that are deleted next.
 
 use super::Wal;
 use crate::limits::{RESERVE_SEGMENTS, SEGMENT_BYTES_FIRST};
+use crate::time::{Mono, Now};
 
 /// A new segment is 1/`SEGMENT_SHARE` of the live bytes.
 const SEGMENT_SHARE: u64 = 24;
@@ -19,6 +23,17 @@ const SEGMENT_SHARE: u64 = 24;
 const WORKING_SEGMENTS: u64 = 4;
 /// The segments in progress when no compaction is needed, plus one.
 const THRESHOLD_SEGMENTS: u64 = 3;
+/// A mass delete removes at least 1/`MASS_DELETE_SHARE` of a segment in every `calm_ms`.
+const MASS_DELETE_SHARE: u64 = 8;
+
+/// The bytes of live records, sampled every `calm_ms`.
+#[derive(Debug, Default)]
+pub(in crate::store) struct LiveSamples {
+    due: Mono,
+    last: u64,
+    /// The last sample that a mass delete had not lowered.
+    peak: u64,
+}
 
 /// The WAL's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,6 +43,8 @@ pub(in crate::store) struct Space {
     live: u64,
     /// Commits of cold segments, which count as live.
     commits: u64,
+    /// The bytes of live records before the current mass delete, or else a moment ago.
+    peak: u64,
     /// The maximum segment size, exceeded only for an oversized group.
     longest: u64,
     /// Whether the disk is too small for two such segments besides its reserve.
@@ -39,7 +56,8 @@ impl Wal {
     pub(in crate::store) fn space(&self) -> Space {
         let longest = self.config.segment_bytes;
         let is_cramped = self.maintenance.has_less_free_than((RESERVE_SEGMENTS + 2) * longest);
-        let mut space = Space { longest, is_cramped, ..Space::default() };
+        let peak = self.maintenance.live_samples.peak;
+        let mut space = Space { peak, longest, is_cramped, ..Space::default() };
         for held in self.segments.files.values() {
             space.segments += held.segment.bytes;
             space.sidecars += held.sidecar.unwrap_or(0);
@@ -47,6 +65,19 @@ impl Wal {
             space.commits += held.commits.min(held.live);
         }
         space
+    }
+
+    /// Takes a sample if one is due. It needs no timer, because an idle WAL is compacted anyway.
+    pub(in crate::store) fn sample_live_bytes(&mut self, now: Now) {
+        if now.mono < self.maintenance.live_samples.due {
+            return;
+        }
+        let (space, samples) = (self.space(), &mut self.maintenance.live_samples);
+        let live = space.records();
+        if samples.last < live + space.segment_bytes() / MASS_DELETE_SHARE {
+            samples.peak = live;
+        }
+        (samples.last, samples.due) = (live, now.mono.plus_ms(self.config.calm_ms));
     }
 }
 
@@ -67,14 +98,15 @@ impl Space {
     /// Whether space is scarce: dead bytes exceed live bytes, not counting the segments in
     /// progress.
     pub(in crate::store) fn is_scarce(self) -> bool {
-        self.segments > 2 * self.live + WORKING_SEGMENTS * self.segment_bytes()
+        let live = self.live.max(self.peak);
+        self.segments > 2 * live + WORKING_SEGMENTS * self.segment_bytes()
     }
 
     /// The disk usage at which compaction starts, chosen so that the WAL stays within twice its
     /// live bytes until it finishes. A store with few segments cannot meet that, and is allowed
     /// dead bytes of half its live bytes in addition to the segments in progress.
     fn room(self, segment_bytes: u64) -> u64 {
-        let live = self.records();
+        let live = self.records().max(self.peak);
         let under_way = WORKING_SEGMENTS * segment_bytes.max(live / SEGMENT_SHARE);
         let least = live + live / 2 + THRESHOLD_SEGMENTS * segment_bytes;
         (2 * live).saturating_sub(under_way).max(least)
