@@ -265,6 +265,15 @@ fn promises_meet_every_majority_from_before_a_forced_removal() {
     }
 }
 
+/// Regression: nine copies were wanted and six existed, so a ballot needed all four survivors.
+#[test]
+fn promises_after_a_forced_removal_count_only_the_replicas_that_existed() {
+    let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[2, 2, 2], 3);
+    assert_eq!((layout.replicas, layout.replica_set(PartitionId(0)).len()), (9, 6));
+    layout.force_out(&layout.members_of(site(&layout, "eu")), 0);
+    assert_eq!(layout.witnesses_needed(PartitionId(0)), 3);
+}
+
 #[test]
 fn the_survivors_of_a_lost_site_all_promise_and_all_copy() {
     let mut layout = cluster(&mut Xoshiro256PlusPlus::seed_from_u64(0), &[3, 3], 3);

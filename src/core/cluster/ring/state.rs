@@ -41,8 +41,8 @@ pub(crate) struct RingState {
 pub(in crate::cluster) struct SiteChanges {
     /// The site whose replication factor is to be set, unless that is `default`.
     pub(super) resized: Option<String>,
-    /// The replication factor before a forced removal in a cluster with sites, until the survivors
-    /// have copied from one another. An acknowledged write may be on only one of them.
+    /// The size of the replica sets before a forced removal in a cluster with sites, until the
+    /// survivors have copied from one another. An acknowledged write may be on only one of them.
     pub(super) former_replicas: Option<u8>,
     /// By partition, the ring epoch of the last forced removal that took a majority of its
     /// replicas.

@@ -175,8 +175,10 @@ impl Layout {
             must_reconcile = false;
         }
         if must_reconcile {
+            // Not the replication factor, which a site with few nodes does not reach.
+            let largest = self.table.iter().map(|set| set.len()).max().unwrap_or(0);
             let former = &mut self.extension.ring.sites.former_replicas;
-            *former = (*former).max(Some(self.replicas));
+            *former = (*former).max(Some(u8::try_from(largest).expect("a replica set is small")));
         }
         if let Some(moved) = change.as_ref().filter(|change| change.stage == Stage::Moved) {
             self.make_owners(&moved.joins);
