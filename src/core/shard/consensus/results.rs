@@ -124,6 +124,17 @@ pub(super) struct RoundResults<'a> {
     carried: recent::Replies,
 }
 
+impl Cached {
+    /// Whether the record is old enough to be deleted. An id from the future stays while it may be
+    /// retried, because forgetting it would make the outcome of every other retry unknown.
+    fn has_expired(&self, now: Now, is_crowded: bool) -> bool {
+        let age_ms = now.mono.ms_since(self.since);
+        let is_of_future = |&(id, _): &ResultKey| is_ahead(id, now.unix_ms, ID_LEAD_MS_MAX);
+        (age_ms >= Bound::LogResultMs.get() || is_crowded && age_ms >= LOG_RESULT_MS_MIN)
+            && (age_ms > RETRY_MS_MAX || !self.result_keys.iter().any(is_of_future))
+    }
+}
+
 impl ResultCache {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -205,14 +216,11 @@ impl ResultCache {
         let fair = bytes_max / usize::from(env.quorums.partitions);
         let share = bytes_max.saturating_sub(others).max(fair);
         for cached in self.records.iter().take(EVICTIONS_MAX) {
-            let age_ms = env.now().ms_since(cached.since);
-            let is_crowded = bytes > share && age_ms >= LOG_RESULT_MS_MIN;
-            if age_ms < Bound::LogResultMs.get() && !is_crowded && bytes <= bytes_max {
-                break;
-            }
-            let may_be_retried = age_ms <= RETRY_MS_MAX;
-            // The next leader must find the corrupt record too.
-            if may_be_retried && cached.result_keys.is_empty() {
+            let may_be_retried = env.now().ms_since(cached.since) <= RETRY_MS_MAX;
+            // The next leader must find a corrupt record too.
+            if bytes <= bytes_max && !cached.has_expired(env.cx.now, bytes > share)
+                || may_be_retried && cached.result_keys.is_empty()
+            {
                 break;
             }
             let latest_ms = env.cx.now.unix_ms.saturating_add(ID_LEAD_MS_MAX);
@@ -556,6 +564,19 @@ mod tests {
             copies: Copies::Any(0),
         };
         assert_eq!(results.replay(&job), Some(reply));
+    }
+
+    /// Regression: a fast clock on one coordinator made a new write of another client unknown.
+    #[test]
+    fn a_record_with_an_id_from_the_future_stays_while_it_may_be_retried() {
+        let unix_ms = 1_800_000_000_000;
+        let has_expired = |lead_ms, age_ms| {
+            let result_keys = vec![(RequestId::of_node(unix_ms + lead_ms, 7), Token(0))];
+            let cached = Cached { result_keys, bytes: 0, since: Mono::default() };
+            cached.has_expired(Now { mono: cached.since.plus_ms(age_ms), unix_ms }, true)
+        };
+        assert!(has_expired(0, LOG_RESULT_MS_MIN) && !has_expired(0, LOG_RESULT_MS_MIN - 1));
+        assert!(!has_expired(3_600_000, RETRY_MS_MAX) && has_expired(3_600_000, RETRY_MS_MAX + 1));
     }
 
     #[test]
