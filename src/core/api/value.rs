@@ -1,6 +1,9 @@
 //! The result of a command, independent of the version of the protocol.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::api::scored::Scored;
@@ -8,9 +11,13 @@ use crate::api::transaction::{Statement, Wait};
 use crate::api::{Reply, Written};
 use crate::causality::Dot;
 use crate::hash::PartitionId;
+use crate::limits::SCRIPT_RESULT_DEPTH_MAX;
 
 /// The bytes that an element of a reply counts as, besides its own.
 pub(super) const ELEMENT_BYTES: usize = 16;
+/// Deepest nesting that is decoded. Scripts make the deepest values, and EXEC and the types of
+/// RESP3 add a few levels.
+const DEPTH_MAX: usize = 2 * SCRIPT_RESULT_DEPTH_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
@@ -23,19 +30,19 @@ pub(crate) enum Value {
     Simple(String),
     /// The whole error line.
     Error(String),
-    Array(Vec<Self>),
-    Set(Vec<Self>),
-    Map(Vec<(Self, Self)>),
+    Array(#[serde(deserialize_with = "nested")] Vec<Self>),
+    Set(#[serde(deserialize_with = "nested")] Vec<Self>),
+    Map(#[serde(deserialize_with = "nested")] Vec<(Self, Self)>),
     /// An array of pairs in RESP3, and a flat array in RESP2.
-    Pairs(Vec<(Self, Self)>),
+    Pairs(#[serde(deserialize_with = "nested")] Vec<(Self, Self)>),
     /// The receivers of the published message with this index, which are counted after the commit.
     Receivers(usize),
     /// A type that only RESP3 has, with the value that RESP2 shows instead. It needs feature
     /// level 3 to be stored or sent to a peer.
-    Typed(Type, Box<Self>),
+    Typed(Type, #[serde(deserialize_with = "nested")] Box<Self>),
     /// A map in RESP3, and an array of pairs in RESP2. It needs feature level 3, as do the commands
     /// that return it.
-    NestedMap(Vec<(Self, Self)>),
+    NestedMap(#[serde(deserialize_with = "nested")] Vec<(Self, Self)>),
     /// A blocking command has found nothing yet, and is to run again in this form. It is shown as
     /// a null array if its client does not wait any longer.
     Blocked(Box<Statement>, Wait),
@@ -58,6 +65,23 @@ impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::deserialize(deserializer)
     }
+}
+
+/// Decodes the contents of a value. Two bytes make a level, so without a bound a small frame could
+/// overflow the stack.
+fn nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    thread_local! {
+        /// Derived code cannot pass it on as a parameter. It is 0 between two decodings.
+        static DEPTH: Cell<usize> = const { Cell::new(0) };
+    }
+    let depth = DEPTH.get();
+    if depth == DEPTH_MAX {
+        return Err(D::Error::custom("a value is nested too deeply"));
+    }
+    DEPTH.set(depth + 1);
+    let contents = T::deserialize(deserializer);
+    DEPTH.set(depth);
+    contents
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use super::*;
 use crate::api::transaction::{Impact, Statement, Transaction};
-use crate::api::value::{Evaluated, Value};
+use crate::api::value::{Evaluated, Type, Value};
 use crate::api::{Capability, Command, PlacedBucket, Reply, RequestId};
 use crate::causality::{Actor, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
+use crate::limits::SCRIPT_RESULT_DEPTH_MAX;
 use crate::shard::message::{CallId, ReplicaItem};
 use crate::shard::{
     Abridged, Append, Ballot, Basis, Body, Done, EntryId, FollowerProgress, Head, Job, KeyBasis,
@@ -164,5 +165,33 @@ fn a_malformed_bundle_is_an_error_even_with_the_right_checksum() {
             let opened = open_sealed(changed);
             assert!(opened == malformed || opened.unwrap().unwrap().len() == sent.len());
         }
+    }
+}
+
+#[test]
+fn a_result_that_is_nested_without_end_is_an_error() {
+    let reply = Box::new(Evaluated::of(Value::Null).into_reply());
+    let body = Body::Done { call: CallId(1), result: Done::Reply(reply) };
+    let message = Message::Consensus(Envelope::boxed(PartitionId(0), body));
+    let frame = frames([(PEER, message)]).remove(0).1;
+    // The frame ends with the value, and with two empty lists.
+    let (before, after) = frame.split_at(frame.len() - 3);
+    let (one, pair) = (|| vec![Value::Null], || vec![(Value::Null, Value::Null)]);
+    for outer in [
+        Value::Array(one()),
+        Value::Set(one()),
+        Value::Map(pair()),
+        Value::Pairs(pair()),
+        Value::NestedMap(pair()),
+        Value::typed(Type::Double, Value::Null),
+    ] {
+        let encoded = postcard::to_stdvec(&outer).unwrap();
+        let (_null, level) = encoded.split_last().unwrap();
+        let open_nested = |depth: usize| {
+            let mut bytes = [before, &level.repeat(depth), after].concat();
+            fill_prefix(&mut bytes).and_then(|()| open(&bytes))
+        };
+        assert_eq!(open_nested(1_000_000), Err(FrameError::Malformed { kind: kind::BUNDLE }));
+        assert!(open_nested(SCRIPT_RESULT_DEPTH_MAX + 4).is_ok(), "{outer:?}");
     }
 }
