@@ -135,6 +135,8 @@ use crate::time::Hlc;
 
 /// Bytes of a record header.
 pub(in crate::store) const HEADER_BYTES: usize = 40;
+/// No log gets this far, so a higher LSN counts as corruption. Counting on from it cannot overflow.
+pub(in crate::store) const LSN_MAX: u64 = u64::MAX / 2;
 /// The size of the checksum, which is the first field.
 const CRC_BYTES: usize = 4;
 /// Flags of a record.
@@ -523,7 +525,7 @@ pub(in crate::store) fn decode_clock(header: &Header, bytes: &Bytes) -> Option<P
 
 /// The body of a verified control record.
 pub(in crate::store) fn decode_control(header: &Header, bytes: &Bytes) -> Option<Bytes> {
-    (body_end(header) <= bytes.len()).then(|| bytes.slice(HEADER_BYTES..body_end(header)))
+    Reader::new(bytes, HEADER_BYTES).slice(body_end(header).checked_sub(HEADER_BYTES)?)
 }
 
 /// Clocks of all partitions, as a fold over records.

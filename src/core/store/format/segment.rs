@@ -69,7 +69,8 @@
 use bytes::BufMut;
 
 use super::codec::{array_at, to_usize};
-use super::record::Seed;
+use super::location::SEGMENT_BYTES_MAX;
+use super::record::{LSN_MAX, Seed};
 use crate::causality::NodeId;
 use crate::store::disk::FileName;
 use crate::store::messages::WalError;
@@ -253,13 +254,14 @@ pub(in crate::store) fn decode_manifest(
 
 fn decode_entry(bytes: &[u8; MANIFEST_ENTRY_BYTES]) -> Option<Segment> {
     let u64_at = |at| array_at(bytes, at).map(u64::from_le_bytes);
+    let lsn_at = |at| u64_at(at).filter(|&lsn| lsn <= LSN_MAX);
     Some(Segment {
         number: u32::from_le_bytes(array_at(bytes, 0)?),
         salt: u32::from_le_bytes(array_at(bytes, 4)?),
         cold: u64_at(8)? != 0,
-        bytes: u64_at(16)?,
-        first: u64_at(24)?,
-        next: u64_at(32)?,
+        bytes: u64_at(16).filter(|&length| length <= SEGMENT_BYTES_MAX)?,
+        first: lsn_at(24)?,
+        next: lsn_at(32)?,
         least_lsn: u64_at(40)?,
     })
 }

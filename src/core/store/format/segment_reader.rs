@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::codec::{to_u64, to_usize};
 use super::commit::{Name, decode_commit};
-use super::record::{HEADER_BYTES, Header, Kind, Seed, is_of_newer_format, verify};
+use super::record::{HEADER_BYTES, Header, Kind, LSN_MAX, Seed, is_of_newer_format, verify};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment};
 use crate::planted::{Bug, planted};
 
@@ -88,7 +88,9 @@ pub(in crate::store) fn find(bytes: &[u8], seed: Seed) -> Vec<Found> {
     let mut at = SEGMENT_HEADER_BYTES;
     while at + HEADER_BYTES <= bytes.len() {
         let offset = to_u64(at);
-        if let Some(header) = verify(&bytes[at..], seed, offset) {
+        if let Some(header) = verify(&bytes[at..], seed, offset)
+            && header.lsn <= LSN_MAX
+        {
             at += header.bytes();
             found.push(Found { offset, header });
         } else if bytes[at..].starts_with(&ZEROS) {

@@ -65,7 +65,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::{array_at, to_u64, to_usize};
 use super::location::{Location, SEGMENT_BYTES_MAX};
 use super::record::{
-    Clocks, HEADER_BYTES, Header, Kind, decode_clock, decode_control, decode_write,
+    Clocks, HEADER_BYTES, Header, Kind, LSN_MAX, decode_clock, decode_control, decode_write,
 };
 use super::segment::{FORMAT, SEGMENT_HEADER_BYTES, Segment};
 use super::value::{Reference, Value};
@@ -354,7 +354,10 @@ impl Summary {
         });
         summary.refused = refused.collect();
         summary.first_lsn = rest.first_lsn;
-        Some((summary, rest.end))
+        // Recovery adds these up. The overhead is rounded up, so it may exceed the file.
+        let figures = [rest.end, summary.records, summary.overhead / 2];
+        let fits = figures.iter().all(|&figure| figure <= segment.bytes);
+        (fits && summary.last_lsn() <= LSN_MAX).then_some((summary, rest.end))
     }
 }
 

@@ -73,6 +73,35 @@ fn recovery_from_sidecars_equals_recovery_from_segments() {
 }
 
 #[test]
+fn a_sidecar_with_an_impossible_number_is_rejected() {
+    let node = filled();
+    let name = sidecars(&node)[0];
+    let (body, tail) = node.disk.bytes(name).split_last_chunk::<8>().unwrap();
+    let trailer_bytes = u32::from_le_bytes(*tail.first_chunk().unwrap());
+    let (entries, trailer) = body.split_at(body.len() - usize::try_from(trailer_bytes).unwrap());
+    let (figures, rest) = postcard::take_from_bytes::<[u64; 5]>(trailer).unwrap();
+    let mut whole = Node::start(node.config.clone(), node.disk.clone(), 1);
+    // The LSN of the first entry; then the end, the overhead and the number of records.
+    for figure in [None, Some(0), Some(2), Some(4)] {
+        let (mut forged, mut figures) = (entries.to_vec(), figures);
+        match figure {
+            None => forged[88..96].fill(0xff),
+            Some(index) => figures[index] = u64::MAX,
+        }
+        forged.extend(postcard::to_stdvec(&figures).unwrap());
+        forged.extend(rest);
+        forged.extend(u32::try_from(forged.len() - entries.len()).unwrap().to_le_bytes());
+        forged.extend(crc32c::crc32c(&forged).to_le_bytes());
+        let mut disk = node.disk.clone();
+        disk.damage(name, |bytes| *bytes = forged);
+        marks::take();
+        let mut recovered = Node::start(node.config.clone(), disk, 1);
+        assert!(marks::take().hit().any(|mark| mark == SIDECAR_REJECTED), "{figure:?}");
+        check_equal(&mut whole, &mut recovered);
+    }
+}
+
+#[test]
 fn a_sidecar_with_any_flipped_bit_is_rejected() {
     let node = filled();
     let name = sidecars(&node)[0];
