@@ -8,10 +8,12 @@ continuous backup. Meanwhile nodes are killed, paused, cut off, added, removed a
 retry each write under its request id, and check replies as they go. At the end, every key must hold
 its last write, in the cluster and in a node that is restored from the backup.
 
-In a run of an hour or more, memory, disk use and descriptors must also be level in the second half.
+No request may fail for minutes, and the backup must keep adding restore points. In a run of an hour
+or more, memory, disk use and descriptors must also be level in the second half.
 
 FOLDER must not exist yet. It gets the nodes' logs and the chart soak.png, and after a failure their
-data too. The script needs matplotlib, iproute2 and the right to create network namespaces.
+data too. The script needs two idle cores, matplotlib, iproute2, and the right to create network
+namespaces.
 """
 
 import argparse
@@ -41,6 +43,8 @@ SAMPLE_SECONDS = 5
 CALM_SECONDS = (5, 30)
 #: A shorter run has not filled its caches and logs by the middle.
 LEVEL_MINUTES = 60
+#: The longest time without a restore point. The shipped alert fires after about as long.
+BACKUP_GAP_SECONDS = 900
 #: A client stops after this many wrong replies, since one can cause all that follow.
 FAILURES_MAX = 5
 
@@ -102,9 +106,14 @@ class Soak:
         client.close()
 
     def watch(self):
+        began, gap = time.time(), 0
         while not self.stopping.wait(SAMPLE_SECONDS):
+            gap = max(gap, time.time() - max(began, self.newest_point()))
             self.tally.sample(self.cluster.members, self.backup, self.backups)
             self.tally.save(self.folder / "samples.json")
+        report(text := f"the backup had no restore point for up to {gap:.0f} s")
+        if gap > BACKUP_GAP_SECONDS:
+            self.tally.fail(text)
 
     def endure(self):
         jobs = [(self.drive, [it]) for it in self.workloads for _ in range(it.threads)]
@@ -145,11 +154,17 @@ class Soak:
         (self.folder / "verify.log").write_bytes(done.stdout + done.stderr)
         return done.returncode == 0
 
+    def newest_point(self):
+        """The time of the newest restore point, or 0."""
+        with contextlib.suppress(FileNotFoundError):
+            newest = self.metrics.read_text().split("\npeerage_backup_timestamp_seconds ")[1]
+            return int(newest.split()[0])
+        return 0
+
     def wait_backed_up(self, moment):
         def has_point():
             assert self.backup.poll() is None, "the backup has exited"
-            newest = self.metrics.read_text().split("\npeerage_backup_timestamp_seconds ")[1]
-            return int(newest.split()[0]) > moment
+            return self.newest_point() > moment
 
         wait_for("a restore point after the last write", has_point, SETTLE_SECONDS, pause=1)
 
