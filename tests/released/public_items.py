@@ -38,6 +38,7 @@ def document_workspace() -> Path:
         wrapper.write_text(RUSTDOC_WRAPPER)
         wrapper.chmod(0o755)
         command = ["cargo", "doc", "--locked", "--workspace", "--lib", "--no-deps"]
+        command += ["--exclude", "peerage-fuzz"]
         environment = {**os.environ, "RUSTDOC": str(wrapper), "RUSTDOCFLAGS": RUSTDOC_FLAGS}
         if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode != 0:
             sys.exit("cargo doc failed")

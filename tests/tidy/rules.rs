@@ -266,6 +266,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("indicatif", &["cli"]),
     ("itoa", &["redis", "wire"]),
     ("libc", &["server"]),
+    ("libfuzzer-sys", &[]),
     ("postcard", &["legacy", "api", "redis", "cluster", "shard", "store", "wire"]),
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),

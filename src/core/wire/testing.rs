@@ -7,10 +7,9 @@ use std::sync::atomic::AtomicU64;
 use bytes::{Bytes, BytesMut};
 
 use super::{Call, Connection, Facts, Gauges};
-use crate::api::search::Goal;
 use crate::api::{
     Cause, Compared, Conflicts, Expiry, Explained, Fault, Holding, Item, Known, OnlyIf, Op, Page,
-    Read, Replica, Reply, Request, Settled, Standing, Verified, Written,
+    Read, Replica, Reply, Request, Search, Settled, Standing, Verified, Written,
 };
 use crate::causality::{Actor, Dot, Entry, NodeId, PartitionClock, VersionVector};
 use crate::cluster::{Layout, Member, Phase, Recall, View};
@@ -248,9 +247,7 @@ impl Node {
                 let detail = "because".to_string();
                 Reply::Outcome(Settled { known: Known::NotApplied, detail })
             }
-            Op::Search(search) if matches!(search.goal, Goal::Define(_)) => {
-                Reply::Defined { epoch: 2 }
-            }
+            Op::Search(search) if is_definition(&search) => Reply::Defined { epoch: 2 },
             Op::Search(_) => Reply::Fault(Fault::TimedOut),
             Op::Define(_) => Reply::Defined { epoch: 2 },
             Op::Conditional(_) => Reply::Unchanged { existed: true, shown: None },
@@ -336,4 +333,9 @@ impl Node {
             ],
         }
     }
+}
+
+/// The goal is private, and `tests/fuzz/` compiles this file outside the core.
+fn is_definition(search: &Search) -> bool {
+    format!("{search:?}").split_once("goal: ").is_some_and(|(_, goal)| goal.starts_with("Define("))
 }

@@ -8,12 +8,11 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::disk::MemoryDisk;
 use crate::api::Cause;
-use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, VersionVector};
+use crate::causality::{Actor, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector};
 use crate::cluster::ControlRecord;
 use crate::config::Durability;
 use crate::hash::{Key, PartitionId, Token};
 use crate::shard::{Batch, Group, Lookup, Record, Seq, ShardId, Stamp, Table as _};
-use crate::store::format::record::Clocks;
 use crate::store::{Corruption, DiskOp, Event, ReadRequest, Store, Wal, WalConfig, WalError};
 use crate::time::{Hlc, Mono, Now};
 
@@ -27,7 +26,7 @@ pub(super) struct Node {
     pub(super) disk: MemoryDisk,
     pub(super) wal: Wal,
     pub(super) stores: Vec<Store>,
-    pub(super) clocks: Clocks,
+    pub(super) clocks: BTreeMap<PartitionId, PartitionClock>,
     pub(super) control: BTreeMap<u8, Bytes>,
     pub(super) damage: Corruption,
     /// The idempotency records that recovery found; `refused` has the refusal records.
@@ -90,7 +89,7 @@ impl Node {
             config,
             disk,
             stores: Vec::new(),
-            clocks: Clocks::new(),
+            clocks: BTreeMap::new(),
             control: BTreeMap::new(),
             damage: Corruption::default(),
             stamps: Vec::new(),

@@ -9,6 +9,8 @@
 //! its file, because their owner's file has them.
 
 #[cfg(test)]
+mod samples;
+#[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
