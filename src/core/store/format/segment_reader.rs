@@ -162,7 +162,9 @@ pub(in crate::store) fn resolve(
     // Records missing at the end lie somewhere after the last valid one.
     let lost_tail = last.or(first) < next;
     if lost_tail {
-        contents.regions.push(contents.end..to_u64(bytes.len()));
+        // The file may end within its header.
+        let length = to_u64(bytes.len());
+        contents.regions.push(contents.end.min(length)..length);
     }
     contents.appendable = expected.newest && !lost_tail;
     // An incomplete group right after corruption is the evidence that the corruption is not a torn

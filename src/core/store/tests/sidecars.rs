@@ -147,6 +147,20 @@ fn a_sidecar_of_another_or_an_earlier_segment_is_rejected() {
 
 /// A segment shorter than its sidecar says is read in full, and the missing part is corruption.
 #[test]
+fn a_sealed_segment_that_ends_within_its_header_is_reported() {
+    let node = filled();
+    let FileName::Sidecar(number) = sidecars(&node)[0] else { unreachable!() };
+    let file = FileName::Segment(number);
+    for length in [0, 39, 63] {
+        let mut disk = node.disk.clone();
+        disk.damage(file, |bytes| bytes.truncate(length));
+        let recovered = Node::start(node.config.clone(), disk, 1);
+        assert_eq!(recovered.fatal, None);
+        assert!(recovered.damage.regions.iter().any(|region| region.file == file), "{length}");
+    }
+}
+
+#[test]
 fn the_sidecar_of_a_truncated_segment_is_not_used() {
     let node = filled();
     let FileName::Sidecar(number) = sidecars(&node)[0] else { unreachable!("it is a sidecar") };
