@@ -135,6 +135,8 @@ bounds! {
     UploadIdleMs = "upload_idle_ms", 1_000, crate::limits::UPLOAD_IDLE_MS;
     /// How long a journal of the change feed is kept without a reader, who must then start again.
     JournalKeptMs = "journal_kept_ms", 5_000, crate::limits::JOURNAL_KEPT_MS;
+    /// The entries of that journal that one poll examines. The next poll goes on from there.
+    PollEntries = "poll_entries", 64, 65_536;
 }
 
 const COUNT: usize = Bound::ALL.len();

@@ -7,6 +7,7 @@ use super::writes::requests::with_id;
 use crate::api::changes::KeyFilter;
 use crate::api::transaction::{Broadcast, Notice, Scope};
 use crate::api::{Attempt, Command, CutQuestion, CutStep, Expiry, Op, Request, WriteContext};
+use crate::bounds::{self, Bound};
 use crate::hash::{BucketId, Key, PartitionId};
 use crate::shard::protocol::changes::{Envelope, Poll, Position, Start};
 use crate::shard::protocol::{CallId, Input, Message, Output};
@@ -78,4 +79,30 @@ fn a_position_does_not_pass_an_expiry_whose_record_is_being_read() {
     let after = poll(&mut world, later, Start::After(before));
     assert!(!world.table(0, &key).asked.is_empty(), "the expired record is being read");
     assert!(after.bookmark.settled_ms < expiry_ms, "another replica would skip the expiry");
+}
+
+#[test]
+fn a_position_catches_up_in_a_long_journal_of_a_replica_that_has_taken_over_its_partition() {
+    bounds::with(&[(Bound::PollEntries, 4)], || {
+        let (id, mut world) = (PartitionId(0), World::new(1, 2, 1, 2, 1, FAULTS));
+        let write = |world: &mut World| {
+            for number in 0..10 {
+                world.call(0, put(&Key::plain(format!("k{number}")), "v", WriteContext::Known));
+            }
+            world.run_until(world.now.mono.plus_ms(100));
+            world.now
+        };
+        let now = write(&mut world);
+        poll(&mut world, now, Start::Now);
+        let now = write(&mut world);
+        let mut position = poll(&mut world, now, Start::Now);
+        let journal = &mut world.nodes[0].units[0].shard.features.observers.journal;
+        journal.on_owned(id, &position.reported);
+
+        let now = write(&mut world);
+        for _ in 0..3 {
+            position = poll(&mut world, now, Start::After(position));
+        }
+        assert_eq!(Some(&position.reported), world.nodes[0].units[0].shard.ready_clock(id));
+    });
 }

@@ -283,13 +283,14 @@ impl Entries {
     }
 
     /// Accepts a position from another journal, if this journal holds every change that the
-    /// position has not covered.
-    pub(super) fn take_over(&mut self, id: PartitionId, position: &Position) -> bool {
-        let Some(floor) = self.floors.get_mut(&id) else { return false };
+    /// position has not covered. Returns the offset at which it goes on. That is the floor's,
+    /// because a poll that stopped below it would have to begin again.
+    pub(super) fn take_over(&mut self, id: PartitionId, position: &Position) -> Option<u64> {
+        let floor = self.floors.get_mut(&id)?;
         let reaches =
             floor.at_ms <= position.bookmark.settled_ms && position.reported.includes(&floor.clock);
         floor.has_newcomers |= reaches;
-        reaches
+        reaches.then_some(floor.offset)
     }
 }
 
@@ -394,13 +395,13 @@ mod tests {
         assert_eq!(offset(&journal, &position), Some(0));
 
         position.reported = clock.clone();
-        assert!(journal.active.as_mut().unwrap().take_over(id, &position));
+        assert_eq!(journal.active.as_mut().unwrap().take_over(id, &position), Some(0));
         journal.on_adopted(id, &clock, false);
         assert_eq!(offset(&journal, &position), Some(0));
 
         clock.add(dot(2));
         journal.on_adopted(id, &clock, true);
         assert_eq!(offset(&journal, &position), None);
-        assert!(!journal.active.as_mut().unwrap().take_over(id, &position));
+        assert_eq!(journal.active.as_mut().unwrap().take_over(id, &position), None);
     }
 }

@@ -27,8 +27,6 @@ use crate::shard::replication::expiry;
 use crate::shard::view::Quorum;
 use crate::time::Mono;
 
-/// Most entries of the journal that one poll examines.
-const EXAMINED_MAX: usize = 65_536;
 /// Most reads that wait for the disk at once.
 const READS_MAX: usize = 16;
 /// Most partitions of which one poll reads a snapshot page.
@@ -66,8 +64,10 @@ pub(crate) struct PollOp {
 #[derive(Debug)]
 struct Served {
     position: Position,
-    /// Where the position goes on in this journal, if it has been here before.
-    offset: Option<u64>,
+    /// Where the position goes on in this journal.
+    offset: u64,
+    /// Whether the position has come from another journal.
+    is_newcomer: bool,
     /// The partition's clock when the poll began.
     clock: PartitionClock,
     /// Identifies the tenure of this shard.
@@ -161,15 +161,15 @@ impl PollOp {
 
     /// Lists the keys to report.
     fn select(&mut self, journal: &Entries) {
-        let first = self.served.values().map(|served| served.offset.unwrap_or(0)).min();
+        let first = self.served.values().map(|served| served.offset).min();
         self.examined.start = first.unwrap_or(self.end.offset);
-        let mut listed = BTreeSet::new();
+        let (mut listed, examined_max) = (BTreeSet::new(), Bound::PollEntries.count());
         for (count, (offset, change)) in journal.since(self.examined.start).enumerate() {
             let partition = change.partition;
             let is_news = change.matches(&self.poll.filter)
                 && self.served.get(&partition).is_some_and(|served| served.is_news(offset, change));
             let key = is_news.then(|| change.key()).filter(|key| !listed.contains(key));
-            if count == EXAMINED_MAX || key.is_some() && self.room == 0 {
+            if count == examined_max || key.is_some() && self.room == 0 {
                 self.examined.end = offset;
                 break;
             }
@@ -309,8 +309,10 @@ impl PollOp {
         let has_more = cut < self.end.offset;
         sometimes!("a poll of the change feed stopped within the journal", has_more);
         let passed = entries.since(self.examined.start).take_while(|(at, _)| has_more && *at < cut);
-        for (_, change) in passed {
-            if let Some(served) = self.served.get_mut(&change.partition) {
+        for (at, change) in passed {
+            if let Some(served) = self.served.get_mut(&change.partition)
+                && at >= served.offset
+            {
                 change.dots.iter().for_each(|&dot| served.position.reported.add(dot));
             }
         }
@@ -383,22 +385,22 @@ impl Served {
             sometimes!("a replica was behind a cursor of the change feed");
             return Err(Refusal::Behind);
         }
-        let offset = journal.offset_of(id, &position);
-        if offset.is_none() && !journal.take_over(id, &position) {
-            return Err(Refusal::Forgotten);
-        }
-        sometimes!("a change feed went on in another journal", offset.is_none());
-        Ok(Self { position, offset, clock, since: owned.since, page: Vec::new() })
+        let held = journal.offset_of(id, &position);
+        let offset = held.or_else(|| journal.take_over(id, &position)).ok_or(Refusal::Forgotten)?;
+        let is_newcomer = held.is_none();
+        sometimes!("a change feed went on in another journal", is_newcomer);
+        Ok(Self { position, offset, is_newcomer, clock, since: owned.since, page: Vec::new() })
     }
 
     /// Whether the consumer may not know of an entry.
     fn is_news(&self, offset: u64, change: &Change) -> bool {
         let Position { reported, bookmark, .. } = &self.position;
-        match self.offset {
-            Some(first) if offset < first => false,
-            Some(_) if change.dots.is_empty() => true,
-            None if change.dots.is_empty() => change.at_ms > bookmark.settled_ms,
-            Some(_) | None => !change.dots.iter().all(|&dot| reported.contains(dot)),
+        if offset < self.offset {
+            false
+        } else if change.dots.is_empty() {
+            !self.is_newcomer || change.at_ms > bookmark.settled_ms
+        } else {
+            !change.dots.iter().all(|&dot| reported.contains(dot))
         }
     }
 
@@ -416,7 +418,7 @@ impl Served {
             seen.join(&position.reported);
             seen
         });
-        position.bookmark = Bookmark { offset: cut.max(offset.unwrap_or(0)), settled_ms, ..end };
+        position.bookmark = Bookmark { offset: cut.max(offset), settled_ms, ..end };
         position
     }
 }
@@ -476,8 +478,8 @@ mod tests {
         clock.retire(clock.retirement_before(actor(30)).unwrap());
         for (last, entries) in [(27, 27), (29, 2)] {
             let position = Position { reported: upto(last), ..Position::default() };
-            let served =
-                Served { position, offset: None, clock: clock.clone(), since: 0, page: Vec::new() };
+            let (clock, page) = (clock.clone(), Vec::new());
+            let served = Served { position, offset: 0, is_newcomer: true, clock, since: 0, page };
             let end = Bookmark { offset: 9, ..Bookmark::default() };
             let reported = served.into_position(end, 8, None).reported;
             assert_eq!((reported.actors(), reported.events()), (entries, u64::from(last)));
