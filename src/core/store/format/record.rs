@@ -326,9 +326,10 @@ impl Header {
         to_usize(u64::from(self.length))
     }
 
-    /// The LSN of the first record of the commit group; meaningful only in a hot segment.
+    /// The LSN of the first record of the commit group; meaningful only in a hot segment. No
+    /// group begins before the log does, whatever its index claims.
     pub(in crate::store) fn group(&self) -> u64 {
-        self.lsn.wrapping_sub(u64::from(self.index))
+        self.lsn.saturating_sub(u64::from(self.index)).max(1)
     }
 }
 

@@ -131,6 +131,16 @@ fn a_record_with_the_highest_possible_lsn_is_corrupt() {
 }
 
 #[test]
+fn a_group_that_claims_to_begin_before_the_log_does_not_exhaust_the_lsns() {
+    let node = node_with_a_key();
+    let mut disk = with_field(&node, &records(&node)[0], 28, &2_u32.to_le_bytes());
+    disk.lose_file(FileName::Manifest);
+    let mut node = Node::start(config(1, SEGMENT_BYTES), disk, 3);
+    node.put(&Key::plain("later"), Some(b"value"));
+    assert_eq!(node.restart().value(&Key::plain("later")), Ok(Some(b"value".to_vec())));
+}
+
+#[test]
 fn a_control_record_with_more_padding_than_body_is_corrupt() {
     let mut node = node_with_a_key();
     node.put_control(Seq(1), 3, b"");
