@@ -176,7 +176,7 @@ impl Layout {
         }
         if must_reconcile {
             // Not the replication factor, which a site with few nodes does not reach.
-            let largest = self.table.iter().map(|set| set.len()).max().unwrap_or(0);
+            let largest = self.table.iter().map(Owners::len).max().unwrap_or(0);
             let former = &mut self.extension.ring.sites.former_replicas;
             *former = (*former).max(Some(u8::try_from(largest).expect("a replica set is small")));
         }
