@@ -159,15 +159,15 @@ impl Reader<'_, '_> {
         }
         let first_stage = if let Some(Left::Keys { stage, .. }) = from { stage } else { 0 };
         for (stage, &tree) in trees(kind).iter().enumerate().skip(first_stage) {
-            let (mut rank, last) =
+            let (mut rank, start, last) =
                 if let Some(Left::Keys { first, last, metadata: old, .. }) = from.take() {
                     if tree == ENTRIES {
                         metadata = old;
                     }
-                    (paged.rank(source, tree, &first)?, last)
+                    (paged.rank(source, tree, &first)?, Some(first), last)
                 } else {
                     let place = Place::Rank(paged.len(tree).saturating_sub(1));
-                    (0, paged.get(source, tree, place)?.unwrap_or_default().0)
+                    (0, None, paged.get(source, tree, place)?.unwrap_or_default().0)
                 };
             if bytes > 0 {
                 let end = paged.rank_after_bytes(source, tree, (rank, bytes))?;
@@ -180,6 +180,10 @@ impl Reader<'_, '_> {
             }
             let next = paged.get(source, tree, Place::Rank(rank))?;
             if let Some((first, _)) = next.filter(|(key, _)| *key <= last) {
+                // With keys out of order, the cursor could stand still or go in circles.
+                if start.is_some_and(|start| first <= start) {
+                    return Err(Miss::Damaged);
+                }
                 left = Some(Left::Keys { stage, first, last, metadata: metadata.clone() });
                 break;
             }

@@ -235,3 +235,21 @@ fn a_head_reads_back_as_it_was_written() {
         assert_eq!(Head::decode(Kind::List, &stored[..stored.len() - 1]), None);
     }
 }
+
+/// The fuzzer found such a collection in a backup, whose restore then never ended.
+#[test]
+fn reading_a_collection_whose_keys_are_out_of_order_comes_to_an_end() {
+    let value = vec![b'v'; crate::limits::COLLECTION_PART_BYTES];
+    for keys in ["aab", "acbd", "abac", "bcad", "cbad"] {
+        let mut pages = Pages::default();
+        let mut paged = Paged::open(Kind::Hash, "".into(), PAGE_BYTES);
+        for (rank, key) in keys.bytes().enumerate() {
+            paged.insert_at(&mut pages.source(), Tree(0), (rank, (&[key], &value))).unwrap();
+        }
+        let head = pages.store(paged);
+        let page = |number| pages.0.iter().find(|it| it.0.number == number).map(|it| it.1.clone());
+        let next = |cursor: &Bytes| part_of_copy((Kind::Hash, &head), cursor, &mut &page)?.1;
+        let parts = std::iter::successors(Some(Bytes::new()), next).take(10).count();
+        assert!(parts <= keys.len(), "{keys}");
+    }
+}
