@@ -130,7 +130,6 @@ fn scenarios_cross_the_bounds_of_retries() {
             "a request id was dropped from a full table",
             "a forwarded id expired",
             "a result that was only in memory expired",
-            "a part of a logged batch was forgotten",
             "a request id was too old to lead its write",
             "a replica could not confirm that an old write was new",
             "a late write was applied after no replica reported it",

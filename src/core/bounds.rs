@@ -78,9 +78,6 @@ bounds! {
     ForwardedIdMs = "forwarded_id_ms", 1_000, crate::limits::FORWARDED_DEDUP_MS;
     /// How many such ids a shard remembers.
     ForwardedIds = "forwarded_ids", 32, crate::limits::FORWARDED_DEDUP_MAX as u64;
-    /// How long a replica remembers its part of a logged batch. A later replay may write the part
-    /// again, as a loser to every newer value.
-    BatchPartMs = "batch_part_ms", 2_000, crate::limits::LOGGED_BATCH_DEDUP_MS;
     /// The retry markers of one key. A further retry at `quorum` needs every replica.
     RetryMarkers = "retry_markers", 4, crate::limits::RETRY_MARKERS_MAX as u64;
     /// The age of a request id from which its leader asks the other replicas for an earlier

@@ -203,8 +203,8 @@ pub const REQUEST_MEMORY_MS: u64 = 600_000;
 /// arrive within ten minutes, the oldest are evicted. They take at most 1/8 of a shard's memory.
 /// The retry of a forgotten id has an unknown outcome, or is a new write if the id has no date.
 pub const REQUESTS_REMEMBERED: usize = 384 * 1024;
-/// The deduplication window for parts of logged batches, in milliseconds. Their number has the same
-/// limit as request ids. Across a restart, the window is that of request ids.
+/// The least deduplication window for parts of logged batches, in milliseconds. They do not expire,
+/// but their number has the same limit as request ids, and so has their age across a restart.
 pub const LOGGED_BATCH_DEDUP_MS: u64 = 86_400_000;
 /// The deduplication window for forwarded writes without a request id, in milliseconds: the longest
 /// client timeout.

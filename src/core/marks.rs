@@ -84,7 +84,6 @@ pub const NAMES: &[&str] = &[
     "a request id expired",
     "a forwarded id was dropped from a full table",
     "a forwarded id expired",
-    "a part of a logged batch was forgotten",
     "a retry needed every replica because its key was full of markers",
     "a hint dropped its oldest writes",
     "a log dropped a stored result",

@@ -8,9 +8,9 @@
 //! first replica is slow, a second one is asked, and the first must recognize the duplicate when it
 //! gets to it. Such ids are kept only in memory, and for a shorter time.
 //!
-//! Parts of logged batches are remembered longer and are evicted only by other such parts. A
-//! replica group may lack a majority for hours before the batch can be replayed, and the replay
-//! must not resurrect keys that were deleted meanwhile.
+//! Parts of logged batches never expire, and are evicted only when too many other such parts have
+//! followed. A batch is replayed for as long as any of its replica groups lacks a majority, and a
+//! replay must not resurrect keys that were deleted meanwhile.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -71,10 +71,11 @@ pub(crate) struct RequestTable {
 /// The eviction queue for one kind of request.
 #[derive(Debug, Default)]
 struct EvictionQueue {
-    /// When each entry expires, earliest first.
+    /// When each entry was added, earliest first.
     order: VecDeque<(Mono, EntryKey)>,
     max: usize,
-    memory_ms: u64,
+    /// The age at which an entry expires; `None` = never.
+    memory_ms: Option<u64>,
 }
 
 /// The result of looking a write up in the deduplication table.
@@ -143,13 +144,14 @@ impl WriteIdentity {
 
 impl EvictionQueue {
     fn new(memory: Bound) -> Self {
-        Self { memory_ms: memory.get(), ..Self::default() }
+        Self { memory_ms: Some(memory.get()), ..Self::default() }
     }
 
     /// Evicts the oldest entry if it has expired or the queue is full, and says if it was full.
     fn evict(&mut self, now: Mono) -> Option<(EntryKey, bool)> {
         let is_full = self.order.len() >= self.max;
-        let (_, known) = self.order.pop_front_if(|(until, _)| *until <= now || is_full)?;
+        let has_expired = |added: Mono| self.memory_ms.is_some_and(|ms| added.plus_ms(ms) <= now);
+        let (_, known) = self.order.pop_front_if(|(added, _)| is_full || has_expired(*added))?;
         sometimes!("a request id was dropped from a full table", is_full);
         sometimes!("a request id expired", !is_full);
         Some((known, is_full))
@@ -166,7 +168,6 @@ impl RequestTable {
         let recovered = Recovered { hlc, stamps, refused, is_complete, ..Recovered::default() };
         let mut table = Self {
             given: EvictionQueue::new(Bound::RequestIdMs),
-            in_logged_batch: EvictionQueue::new(Bound::BatchPartMs),
             forwarded: EvictionQueue::new(Bound::ForwardedIdMs),
             forgotten_ms: u64::MAX,
             recovered,
@@ -205,7 +206,7 @@ impl RequestTable {
         if !is_complete {
             // The WAL drops the ids that have expired, and the oldest ones if it has too many.
             let oldest = stamps.first().filter(|_| stamps.len() >= self.given.max / 2);
-            let expired_ms = now.unix_ms.saturating_sub(self.given.memory_ms);
+            let expired_ms = now.unix_ms.saturating_sub(Bound::RequestIdMs.get());
             for date_ms in oldest.map(|(_, stamp)| stamp.at_ms).into_iter().chain([expired_ms]) {
                 self.forgotten.of_clients.raise(date_ms, now);
             }
@@ -320,7 +321,7 @@ impl RequestTable {
             expired.extend(self.refused.remove(&packed_id));
         }
         if let Some(packed_id) = refusal.packed_id() {
-            self.refused_order.push_back((now.mono.plus_ms(self.given.memory_ms), packed_id));
+            self.refused_order.push_back((now.mono.plus_ms(Bound::RequestIdMs.get()), packed_id));
             self.refused.insert(packed_id, refusal);
         }
         expired
@@ -347,7 +348,6 @@ impl RequestTable {
         while let Some((known, was_full)) = queue.evict(now.mono) {
             sometimes!("a forwarded id was dropped from a full table", is_forwarded && was_full);
             sometimes!("a forwarded id expired", is_forwarded && !was_full);
-            sometimes!("a part of a logged batch was forgotten", stamp.in_logged_batch());
             self.known.remove(&known);
             let id = id_of(known.0);
             self.forgotten.add(id, now);
@@ -356,7 +356,7 @@ impl RequestTable {
         let known = (packed_id(stamp.id, token), stamp.fingerprint());
         if let Entry::Vacant(vacant) = self.known.entry(known) {
             vacant.insert(AppliedWrite::of(&stamp));
-            queue.order.push_back((now.mono.plus_ms(queue.memory_ms), known));
+            queue.order.push_back((now.mono, known));
         }
     }
 
@@ -550,6 +550,18 @@ mod tests {
         assert_eq!(recent.look_up(Token(1), identity(9, 6)), PriorAttempt::Done(in_logged_batch));
         assert_eq!(recent.look_up(Token(1), identity(9, 5)), PriorAttempt::Done(stamp(9, 1)));
         assert_eq!(recent.look_up(Token(1), identity(9, 7)), PriorAttempt::Other);
+    }
+
+    #[test]
+    fn a_part_of_a_logged_batch_outlasts_any_outage_until_the_table_is_full() {
+        let mut recent = RequestTable::new(2, 1, &mut Recovered::default());
+        let part = |id| Stamp { owed: true, ..stamp(id, 1) };
+        let next_year = at(Mono(0).plus_ms(365 * 86_400_000));
+        recent.insert(Token(1), part(1), at(Mono(0)));
+        recent.insert(Token(1), part(2), next_year);
+        assert_eq!(recent.look_up(Token(1), identity(1, 5)), PriorAttempt::Done(part(1)));
+        recent.insert(Token(1), part(3), next_year);
+        assert_eq!(recent.look_up(Token(1), identity(1, 5)), PriorAttempt::Never);
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl History {
     fn excuse_repetition(&mut self, mint: &Mint<'_>, id: WriteId, earlier: Dot) -> bool {
         let at_us = self.events.get(&(mint.partition, earlier)).map_or(0, |event| event.at_us);
         let has_passed = |bound: &Bound| at_us + bound.get() * 1_000 <= self.now_us;
-        let passed = [Bound::BatchPartMs, Bound::RequestIdMs].into_iter().find(has_passed);
+        let passed = Some(Bound::RequestIdMs).filter(has_passed);
         let small = Some(Bound::RequestIds).filter(|bound| bound.get() < bound.real());
         let Some(bound) = passed.or(small) else { return false };
         let is_replay = self.owed.contains(&id) && mint.replaced.is_empty();
