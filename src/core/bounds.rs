@@ -100,6 +100,9 @@ bounds! {
     ClockLeaseMs = "clock_lease_ms", 1_500, 3_000;
     /// The losing siblings of a key that shows one winner. A write drops the oldest beyond it.
     Losers = "losers", 1, crate::limits::LOSERS_MAX as u64;
+    /// The context entries that a small value keeps after a rebuild. With more, it is rewritten
+    /// without those that the partition's clock covers.
+    ContextEntries = "context_entries", 1, 16;
     /// How long a purge waits for a write that a replica has reported, before it asks again.
     StabilityCheckMs = "stability_check_ms", 1_000, 60_000;
 

@@ -83,3 +83,26 @@ fn a_rebuild_leaves_every_replica_with_the_last_quorum_write() {
         }
     }
 }
+
+/// Every node that a cluster has replaced adds to its clocks, and must not add to every copied key.
+#[test]
+fn a_rebuilt_replica_stores_no_long_context_with_a_small_value() {
+    let (small, large) = (Key::plain("small"), Key::plain("large"));
+    let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
+    // At this level no actor is retired, so a restart adds to the clock as a new node does.
+    let mut world = World::new(7, 3, 1, 3, 1, faults).at_level(2);
+    for number in 0..20 {
+        world.crash(1);
+        world.heal();
+        assert!(world.call(1, put(&small, format!("{number}"), WriteContext::Known)).has_written());
+    }
+    assert!(world.call(1, put(&large, vec![b'v'; 2_000], WriteContext::Known)).has_written());
+    world.heal();
+    world.table(0, &small).keep_oldest(0);
+    world.restart_rebuilding(0);
+    world.heal();
+    world.run_until(world.now.mono.plus_ms(10_000));
+    let [small, large] = [small, large].map(|key| world.table(0, &key).holds(&key));
+    assert_eq!((&small.entries[0].payload[..], small.ctx.len()), (&b"19"[..], 0));
+    assert!(large.ctx.len() >= 20, "a large value is not worth a second write");
+}

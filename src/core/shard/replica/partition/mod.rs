@@ -41,6 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Condition, Duty, Record, Table};
 use crate::api::Cause;
+use crate::bounds::Bound;
 use crate::causality::{
     Actor, ActorExt, Dot, Dots, Entry, NodeId, Object, PartitionClock, VersionVector, fill,
     fill_from_siblings, reconcile, strip,
@@ -99,9 +100,9 @@ pub(crate) struct Partition {
     pub(crate) stability: Stability,
     /// Set during a key-by-key comparison with other replicas.
     pub(crate) comparison: Option<Box<Comparison>>,
-    /// Tombstones, indexed by one dot of their context; they can be collected once the clock covers
-    /// it. Grouped by actor, because some actor's event may be lost for good.
-    tombstones: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
+    /// Tombstones and long contexts, indexed by one of their dots; they can be collected once the
+    /// clock covers it. Grouped by actor, because some actor's event may be lost for good.
+    garbage: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
     /// While rebuilding a partition that this process gave up intact: its clock at that time, which
@@ -507,21 +508,23 @@ impl Partition {
         Some(Record { dots, removed, cause, ..Record::without_event(key, self.id, object) })
     }
 
-    /// Tracks a stored record's retry markers, and the record itself if it is a tombstone. A live
-    /// key loses its redundant context at its next write.
+    /// Tracks a stored record's retry markers, and the record itself if it is a tombstone or has a
+    /// long context. Any other key loses its redundant context at its next write.
     #[inline(always)]
     pub(crate) fn track_garbage(&mut self, key: &Key, object: &Object) {
         if object.ctx.is_empty() {
             return;
         }
         self.retries.watch(key.token, &object.ctx);
-        if !object.entries.is_empty() || key.bucket == REFUSED_BUCKET {
+        if !object.entries.is_empty() && !has_long_context(key, object)
+            || key.bucket == REFUSED_BUCKET
+        {
             return;
         }
         if let Some((actor, seq)) =
             object.ctx.iter().find(|&(actor, seq)| !Dot { actor, seq }.is_retry_marker())
         {
-            self.tombstones.entry(actor).or_default().insert((seq, key.token));
+            self.garbage.entry(actor).or_default().insert((seq, key.token));
         }
     }
 
@@ -541,7 +544,7 @@ impl Partition {
         let mut settled = self.retries.on_round(&self.clock, self.dot_log.others);
         sometimes!("a retry marker was settled", !settled.is_empty());
         let clock = &self.clock;
-        self.tombstones.retain(|&actor, waiting| {
+        self.garbage.retain(|&actor, waiting| {
             let base = clock.base_of(actor);
             while waiting.first().is_some_and(|&(seq, _)| seq <= base) {
                 settled.extend(waiting.pop_first().map(|(_, token)| token));
@@ -572,6 +575,17 @@ impl Partition {
             }
         }
     }
+}
+
+/// Whether a value is worth rewriting without its context. A rebuild stores each key with the whole
+/// clock, which has an entry for every node that has ever written to the partition.
+fn has_long_context(key: &Key, object: &Object) -> bool {
+    // An entry takes ten bytes or more, so the context then adds a quarter to the value.
+    const VALUE_BYTES_PER_ENTRY: usize = 40;
+    let entries = object.ctx.len();
+    entries > Bound::ContextEntries.count()
+        && !key.bucket.is_internal()
+        && object.entries.iter().map(Entry::bytes).sum::<usize>() < entries * VALUE_BYTES_PER_ENTRY
 }
 
 /// The dots of `before` that `after` does not hold.

@@ -1,4 +1,4 @@
-//! Purges expired values, and garbage-collects tombstones once the partition clock covers them.
+//! Purges expired values, and collects tombstones and long contexts once the clock covers them.
 //!
 //! Reads hide expired values. Some time later, each replica independently removes them by its own
 //! clock, if that is trusted. A key is also examined when it expires, so that counts leave it out.
