@@ -888,9 +888,15 @@ impl Table for Store {
         self.last_seq = Seq(self.last_seq.0 + 1);
         let seq = self.last_seq;
         self.close_votes();
-        let bytes = encode_clock(&mut self.outgoing.bytes, partition, clock);
+        // A snapshot stands for every earlier record, also for those of a copy that was given up.
+        self.gained.settle(&mut self.clocks);
+        let mut clock = clock.clone();
+        if let Some(stored) = self.clocks.get(&partition) {
+            clock.join(stored);
+        }
+        let bytes = encode_clock(&mut self.outgoing.bytes, partition, &clock);
         self.outgoing.puts.push(WalPut { seq, group: None, tally: Tally::one(bytes, 0) });
-        let what = Written::Clock(clock.clone());
+        let what = Written::Clock(clock);
         self.pending.push_back(Pending {
             what,
             hint: PositionHint::default(),

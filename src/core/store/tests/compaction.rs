@@ -549,6 +549,25 @@ fn tombstones_are_dropped_once_they_hide_nothing() {
     assert_eq!(node.restart().stores[0].keys(), 2_400);
 }
 
+/// A partition that a node has given up and copied again may adopt a clock without its old events.
+#[test]
+fn a_compaction_keeps_the_events_that_a_later_adopted_clock_lacks() {
+    let partition = partition_of(&filler(0));
+    let dots = [1, 2].map(|actor| Dot { actor: Actor(0x1234_5678_9abc_def0 + actor), seq: 1 });
+    let mut node = Node::start(config(1, SEGMENT_BYTES), MemoryDisk::default(), 0);
+    for dot in dots {
+        let mut clock = PartitionClock::new();
+        clock.add(dot);
+        node.stores[0].adopt(partition, &clock);
+        node.settle();
+        churn(&mut node, 1);
+    }
+    let mut node = node.restart();
+    churn(&mut node, 3);
+    let node = node.restart();
+    assert_eq!(dots.map(|dot| node.clocks[&partition].contains(dot)), [true, true]);
+}
+
 /// A snapshot of what is left of a clock would pass for the whole, and the partition would serve
 /// without a rebuild and take back values that it had replaced (seed 280874066).
 #[test]
