@@ -101,6 +101,37 @@ fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
     compare(&nodes[0], &reference, &reads);
 }
 
+/// Redis leaves a range of names undefined if the scores differ, so the model is a plain filter.
+#[test]
+fn a_range_of_names_is_the_same_before_the_stale_ones_are_collected() {
+    let nodes = cluster(1, 1);
+    let mut client = nodes[0].resp();
+    let numbers: Vec<usize> = (0..3_600).collect();
+    for numbers in numbers.chunks(BATCH) {
+        let pairs: Vec<_> =
+            numbers.iter().map(|&it| format!("{} {}", it % 18, element(it))).collect();
+        client.say(&format!("ZADD z {}", pairs.join(" ")));
+    }
+    let mut names: Vec<_> =
+        numbers.iter().filter(|it| *it % 18 > 15).map(|&it| element(it)).collect();
+    names.sort_unstable();
+    let range = format!("z ({} [{}", names[10], names[60]);
+    for command in [
+        "MULTI",
+        "ZREMRANGEBYSCORE z 0 15",
+        &format!("ZLEXCOUNT {range}"),
+        &format!("ZRANGEBYLEX {range} LIMIT 3 2"),
+        &format!("ZREMRANGEBYLEX {range}"),
+        "ZCARD z",
+    ] {
+        client.say(command);
+    }
+    let listed = names[14..16].iter().map(|name| Value::Bulk(name.clone().into())).collect();
+    let [removed, count, left] = [3_200, 50, 350].map(Value::Int);
+    let expected = vec![removed, count.clone(), Value::Array(listed), count, left];
+    assert_eq!(client.say("EXEC"), Value::Array(expected));
+}
+
 #[test]
 fn a_small_change_of_a_large_collection_writes_less_than_one_page_of_each_tree() {
     let nodes = cluster(1, 1);

@@ -74,7 +74,7 @@ pub(super) fn drop_range(
     if !set.trees.is_large_removal(ranks.len()) {
         return remove_range(set, tree, ranks).map(drop);
     }
-    if tree == BY_NAME && score_at(set, 0)? == score_at(set, set.len(tree) - 1)? {
+    if tree == BY_NAME && has_one_score(set)? {
         // Both trees have the same order.
         return TREES.iter().try_for_each(|&tree| set.remove_range(tree, ranks.clone()));
     }
@@ -87,6 +87,11 @@ pub(super) fn drop_range(
 
 pub(super) fn score_at(set: &mut Cursor<'_>, rank: usize) -> Result<Score, Fault> {
     Ok(sorted_set::score(&set.at(BY_SCORE, rank)?.unwrap_or_default().0))
+}
+
+/// Whether all members of a set that is not empty have the same score.
+pub(super) fn has_one_score(set: &mut Cursor<'_>) -> Result<bool, Fault> {
+    Ok(score_at(set, 0)? == score_at(set, set.len(BY_SCORE).saturating_sub(1))?)
 }
 
 /// Empties all trees if this one is empty, and returns whether it is.

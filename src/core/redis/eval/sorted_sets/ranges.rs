@@ -70,20 +70,43 @@ impl Bounds {
                 let length = set.len(BY_SCORE);
                 Ok((BY_SCORE, from.part(0..length, ranks::between(*indexes, length))))
             }
-            // A range of names is defined only if all scores are equal.
+            // All scores are equal, or the caller would have used `among_stale_names`.
             Self::Keys(BY_NAME, names) if set.trees.has_stale_names() => {
                 let score = access::score_at(set, 0)?.ordinal().to_be_bytes();
                 let keys = names.each_ref().map(|it| Some([&score[..], it.as_ref()?].concat()));
                 Self::Keys(BY_SCORE, keys).find(set, from)
             }
-            Self::Keys(tree, [low, high]) => {
-                let length = set.len(*tree);
-                let start = low.as_ref().map_or(Ok(length), |key| set.rank(*tree, key))?;
-                let end = high.as_ref().map_or(Ok(length), |key| set.rank(*tree, key))?;
-                Ok((*tree, start..end.max(start)))
-            }
+            Self::Keys(tree, keys) => Ok((*tree, ranks_between(set, *tree, keys)?)),
         }
     }
+
+    /// The members in a range of names that no tree holds by itself, because some names are stale
+    /// and the scores differ. Redis leaves this case undefined, but a reply must not depend on how
+    /// far the collector has come.
+    fn among_stale_names(&self, set: &mut Cursor<'_>) -> Result<Option<Vec<Member>>, Fault> {
+        let Self::Keys(BY_NAME, names) = self else { return Ok(None) };
+        if !set.trees.has_stale_names() || access::has_one_score(set)? {
+            return Ok(None);
+        }
+        let (ranks, mut members) = (ranks_between(set, BY_NAME, names)?, Vec::new());
+        for pair in set.range(BY_NAME, ranks)? {
+            if set.is_live(&pair.0, &pair.1)? {
+                members.push(Member::from_pair(BY_NAME, pair));
+            }
+        }
+        Ok(Some(members))
+    }
+}
+
+fn ranks_between(
+    set: &mut Cursor<'_>,
+    tree: Tree,
+    [low, high]: &[Option<Vec<u8>>; 2],
+) -> Result<Range<usize>, Fault> {
+    let length = set.len(tree);
+    let start = low.as_ref().map_or(Ok(length), |key| set.rank(tree, key))?;
+    let end = high.as_ref().map_or(Ok(length), |key| set.rank(tree, key))?;
+    Ok(start..end.max(start))
 }
 
 impl Query {
@@ -138,6 +161,10 @@ impl Query {
     }
 
     fn run(&self, set: &mut Cursor<'_>) -> Result<Vec<Member>, Refusal> {
+        if let Some(members) = self.bounds.among_stale_names(set)? {
+            let kept = self.from.part(0..members.len(), self.limit.clone());
+            return Ok(self.from.first(members[kept].to_vec()));
+        }
         let (tree, ranks) = self.bounds.find(set, self.from)?;
         Ok(self.from.first(access::range(set, tree, self.from.part(ranks, self.limit.clone()))?))
     }
@@ -163,7 +190,10 @@ pub(super) fn store(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>) -> Ou
 pub(super) fn count(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
     keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
-        Ok(Value::count(bounds.find(set, End::Front)?.1.len()))
+        Ok(Value::count(match bounds.among_stale_names(set)? {
+            Some(members) => members.len(),
+            None => bounds.find(set, End::Front)?.1.len(),
+        }))
     })
 }
 
@@ -171,6 +201,12 @@ pub(super) fn remove(keyspace: &mut Keyspace<'_>, arguments: Arguments<'_>, by: 
     let bounds = Bounds::parse(arguments, [2, 3], by, &keyspace.meter())?;
     let may_leave_names = keyspace.supports(Capability::StaleNames);
     keyspace.open(&keyspace.key_of(arguments)?, SortedSet, |set| {
+        if let Some(members) = bounds.among_stale_names(set)? {
+            for member in &members {
+                access::remove(set, member.name.clone())?;
+            }
+            return Ok(Value::count(members.len()));
+        }
         let (tree, ranks) = bounds.find(set, End::Front)?;
         if may_leave_names {
             access::drop_range(set, tree, ranks.clone())?;
