@@ -115,3 +115,19 @@ fn a_lost_value_with_a_ttl_is_restored_unless_a_fast_clock_may_have_purged_it() 
         assert_eq!(world.table(1, &key).holds(&key).has_value(), restored == 1);
     }
 }
+
+#[test]
+fn the_passes_after_a_rollback_wait_until_the_shard_knows_of_the_upgrade() {
+    let (mut world, keys) = world(4, 1, CONTENT_CHECK_PAUSE_MS);
+    run_for(&mut world, 10_000);
+    world.table(1, &keys[0]).lose(&keys[0]);
+    world.sent.clear();
+    world.nodes[1].units[0].shard.recheck_contents(world.now.mono);
+    world.publish();
+    run_for(&mut world, 5_000);
+    assert!(world.sent.is_empty(), "{:?}", world.sent);
+    Arc::make_mut(&mut world.layout).feature_level = 5;
+    world.publish();
+    run_for(&mut world, 5_000);
+    assert_eq!(repairs(&world), [0, 1, 0]);
+}

@@ -110,6 +110,11 @@ impl ContentCheck {
         if self.deadline.take_if(|deadline| *deadline <= cx.now.mono).is_none() {
             return;
         }
+        if !cx.view.supports(Capability::ContentCheck) {
+            // The control plane may ask for passes before this shard has heard of the upgrade.
+            self.deadline = Some(cx.now.mono.plus_ms(PASS_PAUSE_MS));
+            return;
+        }
         self.note_ready_partitions(cx);
         let next = self.next_range(cx);
         if self.hurried_passes > 0 {
