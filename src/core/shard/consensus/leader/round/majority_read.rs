@@ -214,7 +214,9 @@ impl MajorityRead {
         let is_overdue = holds_up && env.now().ms_since(self.began) >= SITE_WAIT_MS;
         let may_count = |node| self.has_answered(node) || !is_overdue && view.reaches(node);
         for waiter in waiters.extract_if(.., |waiter| !covers(waiter, &may_count)) {
-            waiter.caller.answer(env, Done::Elsewhere(Some(env.me)));
+            // Another replica may have the links that this one lacks, and should then lead.
+            let is_linked = covers(&waiter, &|node| self.has_answered(node) || view.reaches(node));
+            waiter.caller.answer(env, Done::Elsewhere(is_linked.then_some(env.me)));
         }
         waiters.iter().all(is_covered)
     }
