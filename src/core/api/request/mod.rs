@@ -59,6 +59,8 @@ pub enum Variation {
     /// [`Op::Get`], and [`Op::Scan`] with `values`, may leave out the payloads. Only the type and
     /// the expiry of the winner are needed.
     WithoutValues,
+    /// Like `WithoutValues`, and an [`Op::Get`] also waits for a replica that would delay a write.
+    BeforeWrite,
     /// [`Op::Count`] and [`Op::Verify`] only list the partitions that may hold something.
     Occupied,
     /// [`Op::Count`] takes only the partitions whose first reachable replica is this node, unless

@@ -18,11 +18,16 @@ use crate::planted::{ExtraBug, planted};
 impl Layout {
     /// Turns on the newest feature level. Members that own nothing at level 1 wait for
     /// `cluster add`.
-    pub(super) fn upgrade(&mut self) {
+    pub(super) fn upgrade(&mut self, unix_ms: u64) {
         if planted(ExtraBug::UpgradeResetsSettings) {
             self.extension = Extension::default();
         }
         let old_level = mem::replace(&mut self.feature_level, LEVEL_MAX);
+        if !Capability::SettledRequests.exists_at(old_level) {
+            // From now on only a vote may show an acknowledged write, and the reads of a node that
+            // has missed the upgrade ignore votes. A new ring epoch fences that node off.
+            self.next_ring_epoch(unix_ms);
+        }
         if Capability::RingChanges.exists_at(old_level) {
             return;
         }

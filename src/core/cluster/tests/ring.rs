@@ -528,7 +528,12 @@ fn an_upgrade_waits_for_members_of_earlier_releases_and_then_refuses_them() {
     world.update(0, |cluster| cluster.set_peer_protocol(old, 6));
     let before = world.layout(0).unwrap().clone();
     assert!(!run(&mut world, 0, upgrade()).unwrap().is_noop);
-    assert_eq!(**world.layout(2).unwrap(), before.successor().at_level(6));
+    let after = world.layout(2).unwrap();
+    assert_eq!(
+        (after.feature_level, &after.table, &after.roles),
+        (6, &before.table, &before.roles)
+    );
+    assert_eq!((after.epoch, after.ring_epoch()), (before.epoch + 1, before.ring_epoch() + 1));
     assert_eq!(admitted(&mut world), [6]);
     assert!(run(&mut world, 0, upgrade()).unwrap().is_noop);
 }

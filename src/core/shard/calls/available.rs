@@ -110,7 +110,7 @@ impl Context<'_> {
                 && usable < place.replica_set.len()
                 && (!attempts.is_degraded || self.plan_internal(request) == Path::Log)
             {
-                let (left_ms, variation) = (request.left_ms, Some(Variation::WithoutValues));
+                let (left_ms, variation) = (request.left_ms, Some(Variation::BeforeWrite));
                 let probe =
                     Request { left_ms, variation, context: false, ..Request::new(Op::Get { key }) };
                 attempts.probed = Some(Box::new(std::mem::replace(request, probe)));

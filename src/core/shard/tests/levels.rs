@@ -5,7 +5,7 @@ use super::LEVELS;
 use super::harness::world::{Faults, World, delete, get, node_id, put};
 use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
 use crate::cluster::LEVEL_MAX;
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 /// Up to five replicas, and one node that owns nothing.
@@ -200,6 +200,24 @@ fn a_delete_at_available_succeeds_beside_a_dead_and_a_rebuilding_replica() {
     world.crash(2);
     world.restart_rebuilding(1);
     let reply = world.call(0, Request { level: Consistency::Available, ..delete(&key) });
+    assert!(matches!(reply, Reply::Degraded(_)), "{reply:?}");
+}
+
+/// Such a replica serves reads, but acknowledges no write, because it may have lost a lock.
+#[test]
+fn a_write_at_available_succeeds_beside_a_dead_replica_and_one_without_its_vote() {
+    let key = Key::plain("k");
+    let mut world = World::new(7, 3, 1, 3, 1, FAULTS);
+    world.call(0, put(&key, "old", WriteContext::Known));
+    world.run();
+    world.restart_rebuilding(1);
+    while world.nodes[1].units[0].shard.ready_clock(PartitionId(0)).is_none() {
+        assert!(world.step_once());
+    }
+    world.crash(2);
+    world.publish();
+    let write = put(&key, "new", WriteContext::Known);
+    let reply = world.call(0, Request { level: Consistency::Available, ..write });
     assert!(matches!(reply, Reply::Degraded(_)), "{reply:?}");
 }
 

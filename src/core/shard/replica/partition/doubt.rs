@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use crate::api::RequestId;
 use crate::api::deadline::Deadline;
 use crate::causality::NodeId;
 use crate::hash::Token;
@@ -66,6 +67,12 @@ impl Doubt {
             && owned.clock().newest_log_actor().is_some()
     }
 
+    /// Whether the replica acknowledges no write until it has its vote back, even if the log has
+    /// never written anything (`replication/holds`).
+    pub(crate) fn delays_writes(&self, owned: &Partition) -> bool {
+        self.is_total && owned.locks.stays_unsure && owned.may(Duty::Vote)
+    }
+
     pub(crate) fn holds_up(&self, owned: &Partition, read: &Message) -> bool {
         let token = if let Message::Read { key, .. } = read {
             Some(key.token)
@@ -75,7 +82,8 @@ impl Doubt {
         } else {
             None
         };
-        self.concerns(owned, token)
+        let precedes_write = matches!(read, Message::Read { write: Some(RequestId(0)), .. });
+        self.concerns(owned, token) || precedes_write && self.delays_writes(owned)
     }
 
     fn entry_id(&self) -> Option<EntryId> {

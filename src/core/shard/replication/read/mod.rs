@@ -30,7 +30,7 @@ use crate::api::collection::Kind;
 use crate::api::convergent::entries;
 use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
-use crate::api::{Fault, Read, Reply, Request};
+use crate::api::{Capability, Fault, Read, Reply, Request, RequestId, Variation};
 use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
@@ -75,6 +75,10 @@ pub(crate) struct ReadOp {
     has_other_holders: bool,
     /// Whether a transaction had locked the key at this replica when the read began.
     was_locked: bool,
+    /// Whether it only finds out if a write at `available` would have a majority.
+    is_probe: bool,
+    /// Whether the feature level kept it from asking the replicas to wait for their open votes.
+    ignores_votes: bool,
     /// The result of a strict read, until it is durable in the second replica set of a change.
     confirming: Option<Box<joint::Confirming>>,
     /// For a read before a write, that write; `None` for a client read.
@@ -198,6 +202,9 @@ fn begin_avoiding(
         has_substitutes: false,
         has_other_holders: cx.view.holders(place.partition).len() > place.replica_set.len(),
         was_locked,
+        is_probe: request.variation == Some(Variation::BeforeWrite)
+            && cx.view.supports(Capability::UntimedLockRecovery),
+        ignores_votes: !cx.view.supports(Capability::SettledRequests),
         confirming: None,
         pending_write,
         session,
@@ -369,10 +376,11 @@ impl ReadOp {
         // A lost record is replaced by what all the others answer, whatever the level.
         let is_settled = must_settle(self.consistency, self.quorum(cx.view)) && !passes_lock
             || self.count(is_unknown) > 0 && self.may_hear_all_replicas(cx);
-        let token = self.key.token;
+        let (token, is_probe) = (self.key.token, self.is_probe);
         let is_in_doubt = |owned: &Partition| {
             is_settled
                 && (owned.doubt.concerns(owned, Some(token))
+                    || is_probe && owned.doubt.delays_writes(owned)
                     || holds::delays_read(owned, Keys::At(token)))
         };
         let call = &mut self.replicas[request_index];
@@ -392,6 +400,7 @@ impl ReadOp {
                 Local::Blocked => {}
             }
         }
+        let write = self.pending_write.as_ref().and_then(|write| write.id(cx.view));
         let message = Message::Read {
             call: cx.operations.call(self.id, request_index),
             partition,
@@ -399,7 +408,7 @@ impl ReadOp {
             full_up_to,
             left_ms: self.replicas.left_ms(now),
             session: self.session.clone(),
-            write: self.pending_write.as_ref().and_then(|write| write.id(cx.view)),
+            write: write.or(is_probe.then_some(RequestId(0))),
         };
         cx.send(Seq(0), self.replicas[request_index].node, cx.view.settled_if(is_settled, message));
     }

@@ -16,9 +16,10 @@ use crate::shard::view::ShardView;
 /// The `full_up_to` for the replica whose answer a request is shown.
 #[inline]
 pub(super) fn wanted_bytes(view: &ShardView, request: &Request) -> u32 {
-    let suffices = request.variation == Some(Variation::WithoutValues)
-        && view.supports(Capability::OutlineReads)
-        && !request.op.bucket().is_some_and(|bucket| view.is_convergent(bucket));
+    let suffices =
+        matches!(request.variation, Some(Variation::WithoutValues | Variation::BeforeWrite))
+            && view.supports(Capability::OutlineReads)
+            && !request.op.bucket().is_some_and(|bucket| view.is_convergent(bucket));
     if suffices { OUTLINE_ONLY } else { u32::MAX }
 }
 
