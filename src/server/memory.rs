@@ -41,7 +41,7 @@ use crate::log_target::log;
 /// The assumed memory size if the system does not report one, in bytes.
 const UNKNOWN_BYTES: u64 = 1024 * 1024 * 1024;
 /// Below this budget in bytes, the allocator trades speed for memory.
-const SMALL_BYTES: usize = 512 * 1024 * 1024;
+const SMALL_BYTES: usize = 1024 * 1024 * 1024;
 /// Clients get at most 1/`CLIENT_SHARE` of the budget.
 const CLIENT_SHARE: usize = 4;
 /// A segment is at most 1/`SEGMENT_SHARE` of the budget. Recovery holds two in memory, with as much
