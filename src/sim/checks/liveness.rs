@@ -6,16 +6,18 @@ use std::collections::BTreeMap;
 
 use peerage_core::api::Consistency;
 use peerage_core::hash::{Key, PartitionId};
+use peerage_core::shard::ShardLocksExt as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 
 use super::both_sides;
 use crate::clients::{CLIENT_TIMEOUT_US, Client};
-use crate::machines::Hosts;
+use crate::machines::{Hosts, Process};
 use crate::oracle::GroundTruth;
 use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe, watch_read};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{Answered, Operation, Place, Request};
+use crate::trace::excuses::Reason;
 use crate::world::{POLL_US, World};
 
 /// Time allowed for failure detection and reconnection.
@@ -25,6 +27,10 @@ const CORE_ANSWERS_US: u64 = 20_000_000;
 
 /// Number of fresh keys written to check that the core accepts writes.
 const PROBES: usize = 8;
+
+/// The time within which a rebuilt replica gets its vote back, if the other voters are up.
+const READMISSION_US: u64 = 1_000_000;
+const NO_VOTE: Reason = Reason::delay("a voter stopped before a rebuilt one had its vote back");
 
 /// Heals a majority of the nodes, stops the rest, and requires replies for every key for which
 /// the core has a quorum. In some runs the core is the whole cluster.
@@ -40,10 +46,14 @@ pub(crate) fn check_liveness(world: &mut World) {
         world.stop(place);
         world.hosts[place].is_kept_down = true;
     }
+    let stopped_us = world.env.now_us;
     world.heal();
     world.run_until(world.env.now_us + DETECTION_US);
     if world.wait(|world| world.hosts.is_one_cluster(&core)) {
-        let questions = questions(&world.truth, &world.hosts, &core);
+        let mut questions = questions(&world.truth, &world.hosts, &core);
+        questions.retain(|request| {
+            !request.keys().into_iter().any(|key| excuse_lost_vote(world, &core, key, stopped_us))
+        });
         require_replies(world, &core, questions, (Consistency::Quorum, MAJORITY_IS_LIVE));
         both_sides::check_side(world, &core);
     } else {
@@ -53,6 +63,22 @@ pub(crate) fn check_liveness(world: &mut World) {
     for host in world.hosts.iter_mut() {
         host.is_kept_down = false;
     }
+}
+
+/// Excuses a key whose majority needs a replica that was rebuilt just before the other nodes
+/// stopped. It has forgotten its promises, so no log may count on it until enough voters are back.
+fn excuse_lost_vote(world: &mut World, core: &[Place], key: &Key, stopped_us: u64) -> bool {
+    let (truth, hosts) = (&world.truth, &world.hosts);
+    let loss_of_vote = |place: Place| {
+        let mut shards = hosts[place].process.iter().flat_map(Process::running_shards);
+        let cause = truth.repaired_after(place, stopped_us.saturating_sub(READMISSION_US));
+        cause.filter(|_| shards.any(|shard| shard.lacks_vote(truth.partition(key))))
+    };
+    let voters: Vec<Place> =
+        core.iter().copied().filter(|&it| loss_of_vote(it).is_none()).collect();
+    let cause = core.iter().find_map(|&place| loss_of_vote(place));
+    let cause = cause.filter(|_| voters.is_empty() || !holds_majority(truth, hosts, &voters, key));
+    world.env.books.excuse(NO_VOTE, key, cause)
 }
 
 /// Sends requests at a level through the nodes of `core`. Each that fails violates `invariant`.

@@ -23,6 +23,8 @@ pub(crate) struct Damages {
     corrupted: BTreeMap<Place, Cause>,
     /// The nodes that await their repair, each with the shards that its process has rebuilt.
     unrepaired: BTreeMap<Place, BTreeSet<u16>>,
+    /// When each node last finished a repair.
+    repaired_us: BTreeMap<Place, u64>,
 }
 
 impl Damages {
@@ -61,6 +63,12 @@ impl GroundTruth {
     /// The fault whose damage a node has not repaired yet.
     pub(crate) fn unrepaired(&self, place: Place) -> Option<Cause> {
         self.last_damage(place).filter(|_| self.damages.unrepaired.contains_key(&place))
+    }
+
+    /// The fault whose damage a node has finished repairing after this time.
+    pub(crate) fn repaired_after(&self, place: Place, at_us: u64) -> Option<Cause> {
+        let is_recent = self.damages.repaired_us.get(&place).is_some_and(|&it| it > at_us);
+        self.last_damage(place).filter(|_| is_recent)
     }
 
     /// Whether a node may lack data, so that the checks of progress cannot count on it.
@@ -111,6 +119,7 @@ impl GroundTruth {
             && damages.last[&place].from_us <= host.started.0
         {
             damages.unrepaired.remove(&place);
+            damages.repaired_us.insert(place, self.history.now_us);
             self.history.note_repair(place);
         }
     }

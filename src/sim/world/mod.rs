@@ -370,6 +370,7 @@ impl World {
                 self.puts.on_recovered(&mut self.truth, (place, pid), &damage, &clocks);
                 recovery::check_replay(&mut self.truth, &self.hosts, place, &damage, &clocks);
                 self.truth.on_replayed(place);
+                self.truth.ledger.on_named_losses(place, &damage.keys);
                 if !damage.is_none() {
                     self.truth.on_loss_found(&self.hosts, place);
                     self.env.trace.note(self.env.now_us, Some(place), "damage", b"", || {

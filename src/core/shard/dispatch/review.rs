@@ -8,6 +8,7 @@ use crate::shard::protocol::owners::Owner;
 use crate::shard::protocol::{Output, Seq};
 use crate::shard::replica::partition::locks::LockingIntent;
 use crate::shard::replica::{Condition, Duty, Keys, Table};
+use crate::shard::replication::ring::ConsensusLogs as _;
 use crate::time::{Mono, Now};
 
 /// The status of a shard at one instant.
@@ -75,6 +76,11 @@ pub impl Shard {
     /// Whether an intent or a guard keeps reads of this token waiting.
     fn has_lock(&self, id: PartitionId, token: Token) -> bool {
         self.shared.partitions.owned(id).is_some_and(|owned| owned.locks.cover(Keys::At(token)))
+    }
+
+    /// Whether this replica waits to be readmitted as a voter of a partition's log.
+    fn lacks_vote(&self, id: PartitionId) -> bool {
+        self.features.consensus.lacks_vote(id)
     }
 
     /// Whether this shard of the owner's node still coordinates the owner's transaction.

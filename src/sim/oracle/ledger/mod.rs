@@ -15,7 +15,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use peerage_core::api::Cause;
 use peerage_core::causality::{Actor, ActorExt, Dot, NodeId, VersionVector};
-use peerage_core::hash::{Key, PartitionId};
+use peerage_core::hash::{Key, PartitionId, Token};
 #[cfg(test)]
 use peerage_core::shard::message::ReplicaItem;
 use peerage_core::shard::{
@@ -54,6 +54,8 @@ pub(crate) struct Ledger {
     dropped: BTreeMap<Place, BTreeSet<Event>>,
     /// The LSN of the newest record of a key that was corrupted on a disk.
     corrupted: BTreeMap<Place, BTreeMap<Key, u64>>,
+    /// The keys and LSNs of the records in the segments that faults have deleted.
+    in_lost_files: BTreeMap<Place, Vec<(Key, u64)>>,
     /// The same in the backup of each disk.
     corrupted_in_backup: BTreeMap<Place, BTreeMap<Key, u64>>,
     /// The Values that a fault has hit on any disk of a node, which may return as a backup.
@@ -381,6 +383,27 @@ impl Ledger {
         self.discard_holders_of_lost_values(place);
     }
 
+    /// Must precede the deletion of a segment by a fault.
+    pub(crate) fn before_lost_file(&mut self, place: Place, file: FileName) {
+        let records = self.segment_files.get(&(place, file)).into_iter().flat_map(|it| &it.records);
+        for found in records {
+            if let InspectedKind::Key(record) = &found.contents {
+                self.in_lost_files.entry(place).or_default().push((record.key.clone(), found.lsn));
+            }
+        }
+    }
+
+    /// A recovery has named these lost records. Those of a deleted segment then hide the older
+    /// records of their keys, as corrupt ones do.
+    pub(crate) fn on_named_losses(&mut self, place: Place, named: &[(PartitionId, Token)]) {
+        for (key, lsn) in self.in_lost_files.get(&place).into_iter().flatten() {
+            if named.iter().any(|(_, token)| *token == key.token) {
+                let newest = self.corrupted.entry(place).or_default().entry(key.clone());
+                newest.and_modify(|newest| *newest = (*newest).max(*lsn)).or_insert(*lsn);
+            }
+        }
+    }
+
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
     pub(crate) fn after_loss(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.set_hints_aside(place);
@@ -391,6 +414,7 @@ impl Ledger {
     pub(crate) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.clocks.remove(&place);
         self.corrupted.remove(&place);
+        self.in_lost_files.remove(&place);
         self.dropped.remove(&place);
         self.after_loss(place, node, disk);
         let records =

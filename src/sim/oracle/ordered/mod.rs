@@ -30,11 +30,13 @@ use super::write_observer::PutId;
 use super::{GroundTruth, History, WriteId};
 use crate::scenario::keyspace::{VOTED_PREFIX, bucket_of};
 use crate::scenario::{Place, Request};
-use crate::trace::excuses::Reason;
+use crate::trace::excuses::{Cause, Reason};
 pub(crate) use provisional::void_lost_writes;
 
 pub(crate) const L1: &str = "L1 operations through the log are linearizable";
 const DAMAGED_VOTER: Reason = Reason::anomaly("a damaged replica voted behind a gap in its log");
+const REUSED_DOT: Reason =
+    Reason::anomaly("below feature level 3 a lost majority's dot was reused");
 
 /// The write that each value belongs to.
 type Values = BTreeMap<(Key, Bytes), WriteId>;
@@ -56,6 +58,8 @@ pub(crate) struct Ordered {
     decided: BTreeMap<Event, (Key, Option<Bytes>)>,
     /// The dots that have been reported for naming two writes.
     forked: BTreeSet<Event>,
+    /// The dots from before a forced removal that the layout could not record, and that removal.
+    unrecorded_loss: Option<(BTreeSet<Event>, Cause)>,
     /// Versions with an expiry. Each replica purges them in its own time.
     expiring: BTreeSet<(Key, Dot)>,
     /// When the hidden keys of unfinished uploads expire.
@@ -92,6 +96,13 @@ impl Ordered {
             || request.keys().into_iter().any(|key| self.is_ordered(key))
     }
 
+    /// A majority is forced out at a feature level whose layouts have no field for that. A later
+    /// leader then cannot tell it from any other ring change, and continues the log.
+    pub(crate) fn note_unrecorded_loss(&mut self, now_us: u64) {
+        let cause = Cause::new("force_remove", now_us..=now_us);
+        self.unrecorded_loss = Some((self.decided.keys().copied().collect(), cause));
+    }
+
     /// Checks a record that a node puts. Returns whether it belongs to the log's oracles.
     pub(crate) fn observe(
         &mut self,
@@ -120,9 +131,14 @@ impl Ordered {
             let (first_key, first_value) = known.or_insert_with(|| (key.clone(), None));
             let first_value = value.map(|value| &*first_value.get_or_insert_with(|| value.clone()));
             if (first_key != key || first_value != value) && self.forked.insert((partition, dot)) {
-                let text =
-                    format!("n{} stores another write as {dot} than was stored before", put.0 + 1);
-                history.violate("L2 a dot of a log names one write", key, text);
+                let loss = self.unrecorded_loss.as_ref();
+                let cause = loss.filter(|it| it.0.contains(&(partition, dot))).map(|it| it.1);
+                if !history.excuse(REUSED_DOT, key, cause) {
+                    let node = put.0 + 1;
+                    let text =
+                        format!("n{node} stores another write as {dot} than was stored before");
+                    history.violate("L2 a dot of a log names one write", key, text);
+                }
             }
         }
         let is_upload = key.bucket == STAGING_BUCKET;

@@ -23,10 +23,11 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Poll, words};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Family, SimRng};
-use crate::trace::excuses::LOST_WRITE;
+use crate::trace::excuses::{Cause, LOST_WRITE, Reason};
 use crate::world::World;
 use oracle::History;
 
+const CROWDED: Reason = Reason::anomaly("a replaced value returned at the limit on retry markers");
 const BUCKET: &str = "chains";
 const KEY: &str = "log:chained";
 /// The time that nodes get to find each other after a fault.
@@ -97,6 +98,7 @@ impl ChainWriters {
         let mut lines = vec![format!("{command} LEVEL {level}{option}")];
         let repeats = self.random.random_ratio(1, 4);
         if repeats {
+            self.history.weak_retries.extend((level != "quorum").then_some(number));
             let serial = (number as u128) << 8 | (self.connections.start + index) as u128;
             let id = RequestId::of_time(UNIX_MS_START + began_us / 1_000, serial);
             lines.insert(0, format!("KV.ID {id}"));
@@ -211,7 +213,11 @@ pub(crate) fn check_final_state(world: &mut World) {
     world.env.books.check("D6");
     let (key, truth) = (Key::plain(KEY), &mut world.truth.history);
     for (value, text) in history.violations(&last.seen) {
-        if !truth.excuse(LOST_WRITE, &key, truth.loss_among(history.events_of(value))) {
+        let crowding = history.follows_unmarked_retry(value);
+        let cause = crowding.then(|| Cause::new("a retry below quorum", 0..=world.env.now_us));
+        if !truth.excuse(LOST_WRITE, &key, truth.loss_among(history.events_of(value)))
+            && !truth.excuse(CROWDED, &key, cause)
+        {
             return truth.violate(oracle::INVARIANT, &key, text);
         }
     }

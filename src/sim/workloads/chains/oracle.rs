@@ -4,11 +4,12 @@
 //!   then an acknowledged value stays. So a write without a context replaces nothing.
 //! * No leader keeps the write that returned the context which it is given.
 //! * In a healthy cluster, no replica ever holds both, even if that leader had not received the
-//!   first.
+//!   first. The exception is a write that was retried below `quorum` on a key full of markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use peerage_core::api::Cause;
+use peerage_core::bounds::Bound;
 use peerage_core::causality::Dot;
 use peerage_core::hash::PartitionId;
 use peerage_core::shard::Record;
@@ -25,6 +26,10 @@ pub(super) struct History {
     doubled: BTreeSet<usize>,
     /// The writes that were made in a healthy cluster, as their predecessors were.
     calm: BTreeSet<usize>,
+    /// The writes that were sent twice below `quorum`.
+    pub(super) weak_retries: BTreeSet<usize>,
+    /// Those of them that a leader stored without room for a retry marker.
+    unmarked: BTreeSet<usize>,
     /// What went wrong with each value at a leader.
     misled: BTreeMap<usize, String>,
 }
@@ -64,10 +69,15 @@ impl History {
         let held: Vec<_> = entries.filter_map(|it| Some((it.dot, number(&it.payload)?))).collect();
         let (holds, is_led) =
             (|value| held.iter().any(|it| it.1 == value), record.cause == Cause::Led);
+        let is_crowded = record.object.ctx.retry_markers().count() >= Bound::RetryMarkers.count();
         for &(dot, value) in &held {
+            let is_new = is_led && record.dots.contains(&dot);
+            if is_new && is_crowded && self.weak_retries.contains(&value) {
+                self.unmarked.insert(value);
+            }
             if let Some(old) = self.writes[value].predecessor.filter(|&old| holds(old)) {
                 self.doubled.insert(value);
-                if is_led && record.dots.contains(&dot) {
+                if is_new {
                     self.misled.insert(value, format!("the leader of {value} kept {old}"));
                 }
             }
@@ -90,6 +100,16 @@ impl History {
         let values = [value, self.writes[value].predecessor.unwrap_or(value)];
         let is_wanted = move |dot| self.values.get(&dot).is_some_and(|it| values.contains(it));
         self.events.iter().copied().filter(move |&(_, dot)| is_wanted(dot))
+    }
+
+    /// Whether a value met an attempt of its predecessor that no marker could have removed.
+    pub(super) fn follows_unmarked_retry(&self, value: usize) -> bool {
+        let has_two_dots = |old: usize| self.values.values().filter(|it| **it == old).count() > 1;
+        let old = self.writes[value].predecessor;
+        self.doubled.contains(&value)
+            && self.calm.contains(&value)
+            && !self.misled.contains_key(&value)
+            && old.is_some_and(|old| self.unmarked.contains(&old) && has_two_dots(old))
     }
 
     /// What went wrong with each value, given those that the key has in the end.

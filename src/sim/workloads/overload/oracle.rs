@@ -12,11 +12,12 @@
 //! Between distant sites, a transaction can hold a key for longer than a write may take. That
 //! write is stored, and cannot be acknowledged before the transaction ends.
 
-use peerage_core::api::Subcode;
+use peerage_core::api::{RequestId, Subcode};
 use peerage_core::bounds::Bound;
 use peerage_core::limits::WRITE_TIMEOUT_MS;
 
 use crate::clients::io::Io;
+use crate::machines::clock::UNIX_MS_START;
 use crate::trace::excuses::{Cause, Reason};
 use crate::workloads::spanning::heartbeats::SITE_LATENCY_US_MAX;
 
@@ -52,6 +53,7 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
         let tiny = [Bound::RequestIds, Bound::RequestIdMs]
             .into_iter()
             .find(|bound| bound.get() < bound.real() && Subcode::IdTooOld.is_in(line));
+        let tiny = tiny.or_else(|| outlived_bound(line, io.env.now_us));
         let cause = tiny.map(|bound| Cause::new(bound.name(), started_us..=io.env.now_us));
         if io.env.books.excuse_keyless(FORGOTTEN, cause) {
             continue;
@@ -71,6 +73,16 @@ pub(crate) fn check_replies(io: &mut Io<'_>, client: usize, bytes: &[u8]) {
     }
 }
 
+/// The bound that has let a log drop the result which an error misses.
+fn outlived_bound(line: &str, now_us: u64) -> Option<Bound> {
+    let id = line.split(['"', ' ', ':']).find(|word| word.len() == 32)?;
+    let id = RequestId(u128::from_str_radix(id, 16).ok()?);
+    let bound = if id.is_given() { Bound::LogResultMs } else { Bound::LogRecentMs };
+    let created_ms = id.unix_ms().or(id.unix_ms_of_node())?;
+    let is_older = created_ms + bound.get() <= UNIX_MS_START + now_us / 1_000;
+    (Subcode::ResultsDropped.is_in(line) && bound.get() < bound.real() && is_older).then_some(bound)
+}
+
 /// Judges a flooder that gives up, having had no reply since this time.
 pub(super) fn on_silence(io: &mut Io<'_>, client: usize, since_us: u64) {
     if let Some(place) = io.node(client).filter(|_| is_promised(io, since_us)) {
@@ -84,4 +96,26 @@ pub(super) fn on_silence(io: &mut Io<'_>, client: usize, since_us: u64) {
 fn is_promised(io: &Io<'_>, at_us: u64) -> bool {
     at_us >= io.env.bootstrapped_us + RECOVERY_US
         && io.truth.health.is_calm_since(at_us - RECOVERY_US)
+}
+
+#[cfg(test)]
+mod tests {
+    use peerage_core::bounds;
+
+    use super::*;
+
+    #[test]
+    fn only_a_request_that_is_older_than_a_tiny_bound_may_lose_its_result() {
+        let id = RequestId::of_time(UNIX_MS_START + 1_000, 7);
+        let line = format!("-UNKNOWN request id {id}: ({})", Subcode::ResultsDropped);
+        assert_eq!(outlived_bound(&line, 3_600_000_000), None);
+        bounds::with(&[(Bound::LogResultMs, 3_000)], || {
+            assert_eq!(outlived_bound(&line, 3_999_000), None);
+            assert_eq!(outlived_bound(&line, 4_000_000), Some(Bound::LogResultMs));
+            assert_eq!(
+                outlived_bound(&format!("-UNKNOWN request id {id}: other"), 4_000_000),
+                None
+            );
+        });
+    }
 }

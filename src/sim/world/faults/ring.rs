@@ -4,6 +4,7 @@
 //! After the faults every change must finish, and then all such hosts join, so the final checks
 //! always see a cluster of every host.
 
+use peerage_core::api::Capability;
 use peerage_core::cluster::message::CODE_REMOVED;
 use peerage_core::cluster::ring::{CODE_UNKNOWN_MEMBER, Command};
 use rand::RngExt as _;
@@ -98,6 +99,12 @@ impl World {
 
     pub(crate) fn command(&mut self, command: Option<(Place, Command)>) {
         let Some((place, command)) = command else { return };
+        if (self.operator.is_forced || self.truth.ring.departing.len() > 1)
+            && matches!(command, Command::ForceRemove(_))
+            && !Capability::MajorityLosses.exists_at(self.truth.feature_level())
+        {
+            self.truth.ordered.note_unrecorded_loss(self.env.now_us);
+        }
         self.with(place, |process, now, out| process.on_command(now, command, out));
     }
 
