@@ -101,6 +101,19 @@ fn a_sorted_set_answers_as_in_redis_after_the_removal_of_a_large_range() {
     compare(&nodes[0], &reference, &reads);
 }
 
+#[test]
+fn an_intersection_orders_equal_scores_by_name_while_other_names_are_stale() {
+    let Some(reference) = RedisServer::start() else { return };
+    let nodes = cluster(1, 1);
+    let numbers: Vec<usize> = (0..3_200).collect();
+    for numbers in numbers.chunks(BATCH) {
+        let pairs: Vec<_> = numbers.iter().map(|&it| format!("0 {}", element(it))).collect();
+        compare(&nodes[0], &reference, &format!("ZADD z {}", pairs.join(" ")));
+    }
+    let block = "ZADD z 2 a 1 b|MULTI|ZREMRANGEBYSCORE z 0 0|ZINTER 1 z WEIGHTS 0|EXEC";
+    compare(&nodes[0], &reference, block);
+}
+
 /// Redis leaves a range of names undefined if the scores differ, so the model is a plain filter.
 #[test]
 fn a_range_of_names_is_the_same_before_the_stale_ones_are_collected() {

@@ -60,8 +60,7 @@ pub(super) fn list(
     let combination = Combination::parse(keyspace, arguments, operator, Output::List)?;
     let (mut members, meter) = (combination.run(keyspace)?, keyspace.meter());
     access::spend_on_sorting(&meter, &members)?;
-    // The sort is stable, so equal scores stay in the order of their names.
-    members.sort_by_key(|member| member.score.ordinal());
+    members.sort_by(|a, b| (a.score.ordinal(), &a.name).cmp(&(b.score.ordinal(), &b.name)));
     Ok(reply::members(&meter, members, combination.has_scores)?)
 }
 
@@ -129,7 +128,7 @@ impl Combination {
         Ok(Self { operator, sources, aggregate, has_scores, limit })
     }
 
-    /// The result, in the order of the names.
+    /// The result, in no particular order.
     fn run(&self, keyspace: &mut Keyspace<'_>) -> Result<Vec<Member>, Refusal> {
         match self.operator {
             Operator::Union => self.unite(keyspace),
