@@ -31,6 +31,8 @@ pub(crate) struct ExpirySchedule {
     last_purge_ms: u64,
     /// The latest time at which a token was postponed.
     postponed_ms: u64,
+    /// Tokens that are due by this time may have been postponed, and so have expired long before.
+    overdue_until_ms: u64,
     pub(crate) expired: ExpiredKeys,
 }
 
@@ -99,16 +101,20 @@ impl ExpirySchedule {
         self.due.memory_bytes() + self.expired.memory_bytes()
     }
 
-    /// A lower bound on the time of the next purge, in milliseconds since the Unix epoch.
+    /// A lower bound on the time at which the next purge is or was due, in milliseconds since the
+    /// Unix epoch.
     pub(crate) fn earliest_ms(&self) -> Option<u64> {
         let kept_ms =
             |at_ms| if at_ms > self.last_purge_ms { Bound::ExpiredKeptMs.get() } else { 0 };
-        self.due.earliest().map(|at_ms| at_ms.saturating_add(kept_ms(at_ms)))
+        let at_ms = self.due.earliest()?;
+        Some(if at_ms > self.overdue_until_ms { at_ms.saturating_add(kept_ms(at_ms)) } else { 0 })
     }
 
     pub(crate) fn postpone(&mut self, token: Token, unix_ms: u64, delay_ms: u64) {
         self.postponed_ms = self.postponed_ms.max(unix_ms);
-        self.schedule(token, unix_ms.saturating_add(delay_ms));
+        let at_ms = unix_ms.saturating_add(delay_ms);
+        self.overdue_until_ms = self.overdue_until_ms.max(at_ms);
+        self.schedule(token, at_ms);
     }
 
     /// If the wall clock has gone back, examines again what was judged or postponed by it.
@@ -117,7 +123,7 @@ impl ExpirySchedule {
         if unix_ms.saturating_add(RECHECK_MS) < self.postponed_ms {
             let near = self.due.iter().filter(|&(_, at_ms)| at_ms <= self.last_purge_ms);
             tokens.extend(near.map(|(token, _)| token));
-            self.postponed_ms = 0;
+            (self.postponed_ms, self.overdue_until_ms) = (0, 0);
         }
         for token in tokens {
             self.schedule(token, 0);
@@ -186,6 +192,18 @@ pub(crate) fn idle_since_ms(entry: &Entry) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A change feed would otherwise take the value for purged, and not look for it at the next
+    /// replica (seed 1283527273).
+    #[test]
+    fn a_postponed_purge_counts_as_overdue_until_it_is_done() {
+        let mut expiring = ExpirySchedule::default();
+        expiring.schedule(Token(2), 900_000);
+        expiring.postpone(Token(1), 500_000, 30_000);
+        assert_eq!(expiring.earliest_ms(), Some(0));
+        assert_eq!(expiring.take_due(530_000), Some(Token(1)));
+        assert_eq!(expiring.earliest_ms(), Some(900_000));
+    }
 
     #[test]
     fn each_token_is_due_once_at_its_earliest_time() {
