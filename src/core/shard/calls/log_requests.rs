@@ -11,6 +11,7 @@ use crate::api::{
 use crate::causality::{Object, PartitionClock, decode_context};
 use crate::cluster::LayoutExt;
 use crate::hash::{Key, PartitionId};
+use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::shard::protocol::consensus::{Job, Registration, Task};
 use crate::shard::protocol::steps::Step;
 use crate::shard::protocol::{Copies, Origin, Seq, Ticket, byte};
@@ -105,12 +106,35 @@ pub(crate) fn submit_local_delete(
     delete: Box<LocalDelete>,
     left_ms: u32,
 ) -> Result<(), Fault> {
-    let (partition, mut job) = build_job(cx, delete.routing.origin, (*delete.request).clone())?;
-    if let Task::Run(command) = job.task {
-        job.task = Task::RunBefore(command, cx.timestamp().unix_ms() + u64::from(left_ms));
-    }
+    let request = (*delete.request).clone();
+    let (partition, job) = build_timed_job(cx, delete.routing.origin, request, left_ms.into())?;
     submit(cx, (partition, left_ms), job, Continuation::AnswerOrDelete(delete));
     Ok(())
+}
+
+/// Sends such a delete to a leader whose clock is ahead. No plain delete follows it.
+pub(crate) fn resubmit_local_delete(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+) -> Result<(), Fault> {
+    let left_ms = request.left_ms;
+    let (partition, job) = build_timed_job(cx, origin, request, CLOCK_SKEW_MS_MAX)?;
+    submit(cx, (partition, left_ms), job, Continuation::Answer { origin, seen: None });
+    Ok(())
+}
+
+fn build_timed_job(
+    cx: &mut Context<'_>,
+    origin: Origin,
+    request: Request,
+    within_ms: u64,
+) -> Result<(PartitionId, Box<Job>), Fault> {
+    let (partition, mut job) = build_job(cx, origin, request)?;
+    if let Task::Run(command) = job.task {
+        job.task = Task::RunBefore(command, cx.timestamp().unix_ms() + within_ms);
+    }
+    Ok((partition, job))
 }
 
 /// Sends a blocking command to the log of its partition.

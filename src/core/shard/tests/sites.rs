@@ -8,11 +8,12 @@ use crate::api::{
     Attempt, BatchKind, Command, Consistency, ConvergentWrite, Expiry, Fault, Item, OnlyIf, Op,
     Reply, Request, RequestId, WriteContext,
 };
-use crate::causality::{PartitionClock, SessionToken};
+use crate::causality::{ActorExt as _, PartitionClock, SessionToken};
 use crate::cluster::{Layout, qualified_zone};
 use crate::hash::{BucketId, Key};
 use crate::limits::REQUEST_MEMORY_MS;
 use crate::shard::view::ShardView;
+use crate::time::Hlc;
 
 const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300, cold: 0 };
 
@@ -111,6 +112,20 @@ fn a_delete_at_local_that_two_replicas_send_to_the_log_is_applied_once() {
         assert!(matches!(reply, Reply::Written(it) if it.existed), "{reply:?}");
     }
     assert_eq!(holders(&mut world, &key, "1").len(), 0);
+}
+
+/// On the plain path it could miss a write of the log that is under way (seed 1283527820).
+#[test]
+fn a_delete_at_local_uses_the_log_although_the_leaders_timestamps_are_ahead() {
+    let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
+    assert!(world.call(0, increment(&key)).has_written());
+    world.run_until(world.now.mono.plus_ms(100));
+    let ahead = Hlc::from_unix_ms(world.now.unix_ms + 10_000);
+    for node in &mut world.nodes[..3] {
+        assert!(node.units[0].shard.shared.clocks.hybrid.observe(ahead, world.now));
+    }
+    let reply = world.call(4, local(delete(&key)));
+    assert!(matches!(&reply, Reply::Written(it) if it.dot.actor.is_log()), "{reply:?}");
 }
 
 #[test]

@@ -83,8 +83,22 @@ fn may_have_found_later_write(delete: &LocalDelete, now: Now) -> bool {
     })
 }
 
+/// Goes on after the log has failed. A leader that finds the delete too late while it still has
+/// time has a faster clock, and is asked again.
+pub(crate) fn on_failure(mut delete: LocalDelete, cx: &mut Context<'_>, fault: &Fault) {
+    let left_ms = delete.deadline.left_ms(cx.now.mono);
+    if !matches!(fault, Fault::TimedOut) || left_ms <= FALLBACK_MS {
+        return fall_back(delete, cx);
+    }
+    let origin = delete.routing.origin;
+    delete.request.left_ms = left_ms;
+    if let Err(fault) = log_requests::resubmit_local_delete(cx, origin, *delete.request) {
+        cx.fail(origin, fault);
+    }
+}
+
 /// Deletes the versions that the delete had found, on the plain path.
-pub(crate) fn fall_back(mut delete: LocalDelete, cx: &mut Context<'_>) {
+fn fall_back(mut delete: LocalDelete, cx: &mut Context<'_>) {
     sometimes!("a delete stayed in its site because the log did not answer");
     delete.request.left_ms = delete.deadline.left_ms(cx.now.mono);
     pre_read::resume(cx, delete.routing, delete.request, Asked::Unordered(delete.found));
