@@ -122,7 +122,7 @@ fn a_delete_at_local_uses_the_log_although_the_leaders_timestamps_are_ahead() {
     world.run_until(world.now.mono.plus_ms(100));
     let ahead = Hlc::from_unix_ms(world.now.unix_ms + 10_000);
     for node in &mut world.nodes[..3] {
-        assert!(node.units[0].shard.shared.clocks.hybrid.observe(ahead, world.now));
+        node.units[0].shard.shared.clocks.write.observe(ahead, world.now);
     }
     let reply = world.call(4, local(delete(&key)));
     assert!(matches!(&reply, Reply::Written(it) if it.dot.actor.is_log()), "{reply:?}");
