@@ -96,10 +96,6 @@ impl RingView<'_> {
             return Err(Refusal::new(CODE_OLD_MEMBER, text));
         }
         let had_fixed_ring = !next.supports(Capability::RingChanges);
-        if !next.supports(Capability::SettledRequests) && next.stage().is_some() {
-            // This upgrade takes a ring epoch, and the running change depends on its own.
-            check_idle(next)?;
-        }
         next.upgrade(self.cx.now.unix_ms);
         let mut plan = summary(format!("raise the feature level to {}", next.feature_level));
         plan.warnings.push("earlier releases cannot run on this cluster afterwards".into());

@@ -23,9 +23,10 @@ impl Layout {
             self.extension = Extension::default();
         }
         let old_level = mem::replace(&mut self.feature_level, LEVEL_MAX);
-        if !Capability::SettledRequests.exists_at(old_level) {
+        if !Capability::SettledRequests.exists_at(old_level) && self.stage().is_none() {
             // From now on only a vote may show an acknowledged write, and the reads of a node that
-            // has missed the upgrade ignore votes. A new ring epoch fences that node off.
+            // has missed the upgrade ignore votes. A new ring epoch fences that node off. A running
+            // change depends on its epoch, and no leader replies so early until it has ended.
             self.next_ring_epoch(unix_ms);
         }
         if Capability::RingChanges.exists_at(old_level) {

@@ -138,6 +138,12 @@ impl<'a> Quorums<'a> {
         self.layout.supports(Capability::ConsensusShortcuts) && !self.is_changing
     }
 
+    /// Whether a leader may reply while only the votes show a write. An upgrade during a ring
+    /// change leaves nodes unfenced whose reads ignore votes.
+    pub(super) fn allows_early_replies(&self) -> bool {
+        self.allows_shortcuts() && self.layout.stage().is_none()
+    }
+
     #[inline(always)]
     pub(super) fn majority(&self) -> usize {
         Quorum::majority(self.current).size()

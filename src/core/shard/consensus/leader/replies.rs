@@ -183,7 +183,7 @@ impl Replies {
             let (quorums, view) = (env.quorums, env.cx.view);
             let replicas = quorums.current.len();
             let can_reply_early = round.can_reply_before_followers_apply
-                && quorums.allows_shortcuts()
+                && quorums.allows_early_replies()
                 && env.has_applied(round.upto);
             let is_readable = |env: &Env<'_, '_>, pending: &PendingReply| {
                 let request = (pending.caller.node, pending.copies);

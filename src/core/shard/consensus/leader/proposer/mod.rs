@@ -168,7 +168,7 @@ impl Proposer {
         self.can_reply_before_followers_apply = phase == Phase::Proposed
             && entry.head.before.seq > 0
             && env.quorums.has_doubts()
-            && env.quorums.allows_shortcuts()
+            && env.quorums.allows_early_replies()
             && !env.cx.view.layout().is_some_and(is_searchable);
         self.broadcaster.lag_base = entry.head.before.seq;
         self.stage = Stage::Leading(entry, phase);
@@ -221,7 +221,7 @@ impl Proposer {
         replies: &Replies,
     ) {
         if self.can_reply_before_followers_apply
-            && env.quorums.allows_shortcuts()
+            && env.quorums.allows_early_replies()
             && replies.need_only_majority()
         {
             replica.follower.on_decided(env, &replica.acceptor, id);
