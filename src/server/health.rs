@@ -48,7 +48,7 @@ pub(crate) struct Health {
 #[repr(align(128))]
 struct ShardHealth {
     alive: Watchdog,
-    /// The newest durable put, while a later one waits too long for the disk.
+    /// The disk's progress, while a put or a read waits too long for it.
     disk_wait: Watchdog,
     /// The bits of the conditions in its last status.
     conditions: AtomicU16,
@@ -87,7 +87,7 @@ impl Health {
         let conditions =
             Conditions::of(status).without(Condition::DiskFull).without(Condition::OutOfMemory);
         shard.conditions.store(conditions.0, Relaxed);
-        shard.disk_wait.set(status.disk_wait.map(|(durable, _)| durable.0));
+        shard.disk_wait.set(status.disk_wait.map(|(progress, _)| progress));
     }
 
     /// Publishes how full a shard's memory is, and whether it refuses values. Returns whether it

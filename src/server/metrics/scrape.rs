@@ -200,7 +200,11 @@ fn storage(out: &mut Exposition, shared: &Shared) {
     out.gauge("peerage_storage_segments", "Segment files.", wal.segments);
     out.counter("peerage_storage_appended_bytes_total", "Bytes appended.", wal.appended_bytes);
     let is_stalled = shared.stats.gauges.conditions().has(Condition::DiskStalled);
-    out.gauge("peerage_disk_stalled", "1 while a log write or fsync does not return.", is_stalled);
+    out.gauge(
+        "peerage_disk_stalled",
+        "1 while a disk read, write or fsync does not return.",
+        is_stalled,
+    );
     let is_slow = shared.stats.gauges.conditions().has(Condition::DiskSlow);
     out.gauge("peerage_disk_slow", "1 while every fsync is slow.", is_slow);
     let records = shared.stats.shards.iter().map(|it| it.corrupt_records.load(Ordering::Relaxed));

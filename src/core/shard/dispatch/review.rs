@@ -4,8 +4,8 @@ use super::Shard;
 use crate::api::flush::FlushStatus;
 use crate::causality::NodeId;
 use crate::hash::{BucketId, PartitionId, Token};
+use crate::shard::protocol::Output;
 use crate::shard::protocol::owners::Owner;
-use crate::shard::protocol::{Output, Seq};
 use crate::shard::replica::partition::locks::LockingIntent;
 use crate::shard::replica::{Condition, Duty, Keys, Table};
 use crate::shard::replication::ring::ConsensusLogs as _;
@@ -22,8 +22,9 @@ pub struct ShardStatus {
     /// Whether any of the shard's replicas has ever stored a write.
     pub has_data: bool,
     pub flushes: Vec<FlushStatus>,
-    /// While a put waits too long for the disk: the newest durable put, and when the wait began.
-    pub disk_wait: Option<(Seq, Mono)>,
+    /// While a put or a read waits too long for the disk: a number that changes whenever the disk
+    /// makes progress, and when the wait began.
+    pub disk_wait: Option<(u64, Mono)>,
     /// Whether the first partition of database 0 belongs to this shard.
     pub has_database_0: bool,
     /// The last known leader of database 0, if that is a single partition.
@@ -46,6 +47,7 @@ impl Shard {
         let only = first.filter(|_| {
             layout.is_some_and(|layout| layout.is_single_partition(BucketId::default()))
         });
+        let put_wait = cx.stalled_since().map(|since| (cx.loopback.durable().0, since));
         ShardStatus {
             has_data: cx.partitions.iter().any(|partition| !partition.clock().is_empty()),
             flushes: self.features.flushes.report(&cx),
@@ -59,7 +61,7 @@ impl Shard {
                 .collect(),
             has_stalled_log: self.features.consensus.client.stalls.review(now.mono),
             has_overdue_lock: self.features.consensus.has_overdue_lock(&cx),
-            disk_wait: cx.stalled_since().map(|since| (cx.loopback.durable(), since)),
+            disk_wait: put_wait.or_else(|| cx.reads_stalled_since().map(|since| (since.0, since))),
         }
     }
 }
