@@ -2,6 +2,7 @@
 //! it may serve them.
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use super::ring::{Rebuilds, Ring};
 use super::{AntiEntropy, BatchLocks, holds, undo};
@@ -170,8 +171,12 @@ impl Ownership {
             .able_to(Duty::BeSource, id)
             .is_some_and(|owned| owned.clock().includes(&self.stored_clock(id)));
         let is_heard = |node: &NodeId| cx.view.is_me(*node) || sources.contains(node);
-        if self.rebuilding && (is_covered || cx.view.holders(id).iter().all(is_heard)) {
-            self.rebuilds.finish(cx, id);
+        let was_unverified =
+            cx.partitions.owned_mut(id).is_some_and(|owned| mem::take(&mut owned.is_unverified));
+        if self.rebuilding
+            && (is_covered && !was_unverified || cx.view.holders(id).iter().all(is_heard))
+        {
+            self.rebuilds.finish(cx, id, is_covered);
         }
     }
 
@@ -198,6 +203,10 @@ impl Ownership {
         }
         let mut partition = Partition::new(id, clock, state, dot_log);
         partition.since = layout.ring_epoch();
+        partition.is_unverified = is_complete
+            && self.rebuilding
+            && cx.view.holders(id).len() > 1
+            && self.rebuilds.lacks_events(id, layout.partitions);
         if let Some(last) = self.minted.remove(&id) {
             partition.resume_minting(last);
         }

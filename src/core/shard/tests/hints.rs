@@ -47,6 +47,37 @@ fn with_one_replica(faults: Faults) -> World {
     world
 }
 
+/// The rebuild brings the old value back, and the restart claims the event that had replaced it
+/// (seed 787421762).
+#[test]
+fn a_rebuilt_replica_learns_what_a_hint_of_its_own_write_has_replaced() {
+    let (mut world, key) = (world(1, FAULTS), Key::plain("k"));
+    let set =
+        |value| Request { level: Consistency::Sloppy, ..put(&key, value, WriteContext::Known) };
+    written(world.call(1, set("old")));
+    world.run();
+    [1, 2].into_iter().for_each(|node| world.crash(node));
+    world.publish();
+    written(world.call(0, set("between")));
+    written(world.call(0, set("new")));
+    world.run_until(world.now.mono.plus_ms(100));
+    [3, 4].into_iter().for_each(|node| world.crash(node));
+    world.crash(0);
+    [1, 2].into_iter().for_each(|node| world.restart(node));
+    world.restart_damaged(0);
+    world.run_until(world.now.mono.plus_ms(5_000));
+    assert_eq!(world.table(0, &key).holds(&key).entries.len(), 2);
+
+    world.crash(0);
+    [3, 4].into_iter().for_each(|node| world.restart(node));
+    world.run_until(world.now.mono.plus_ms(5_000));
+    world.restart_damaged(0);
+    world.run_until(world.now.mono.plus_ms(5_000));
+    for node in 0..3 {
+        assert_eq!(world.table(node, &key).holds(&key).entries.len(), 1, "node {node}");
+    }
+}
+
 #[test]
 fn a_write_on_one_replica_is_hinted_for_another_and_delivered() {
     let key = Key::plain("k");

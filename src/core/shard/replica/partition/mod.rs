@@ -124,6 +124,8 @@ pub(crate) struct Partition {
     /// asked so far do not know. Any other holder may be the only one that knows what that version
     /// replaced. A data directory that is marked as restored is assumed to have such versions.
     pub(crate) has_orphans: bool,
+    /// Whether the clock may have events without their effects (`ring/rebuilds.rs`).
+    pub(crate) is_unverified: bool,
     /// A write that this replica had no room for, and a node that has the write.
     pub(crate) missed: Option<(Dot, NodeId)>,
     /// The writes that the log may have acknowledged without this replica having applied them.

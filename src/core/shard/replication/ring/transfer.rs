@@ -101,6 +101,7 @@ impl Ring {
         let Some(owned) = cx.partitions.owned(id) else { return false };
         let transfers = &self.transfers;
         owned.is_rebuilding()
+            || owned.is_unverified && owned.may(Duty::BeSource)
             || layout.must_receive(me, id)
                 && owned.may(Duty::BeSource)
                 && !cx.partitions.is_settling

@@ -720,7 +720,22 @@ impl World {
         self.start(node, true);
     }
 
+    /// The same, if every start finds the same loss.
+    pub(crate) fn restart_damaged(&mut self, node: usize) {
+        self.crash(node);
+        self.recover(node, true);
+        for unit in &mut self.nodes[node].units {
+            unit.shard.set_loss_fingerprint(Some(1));
+        }
+        self.publish();
+    }
+
     fn start(&mut self, node: usize, rebuilding: bool) {
+        self.recover(node, rebuilding);
+        self.publish();
+    }
+
+    fn recover(&mut self, node: usize, rebuilding: bool) {
         self.nodes[node].epoch += 1;
         self.nodes[node].is_up = true;
         let units = std::mem::take(&mut self.nodes[node].units);
@@ -730,7 +745,6 @@ impl World {
             let unit = self.unit(shards, number, unit.table, recovered);
             self.nodes[node].units.push(unit);
         }
-        self.publish();
     }
 
     /// Removes all faults and lets everything in flight finish.
