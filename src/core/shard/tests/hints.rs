@@ -59,6 +59,8 @@ fn a_rebuilt_replica_learns_what_a_hint_of_its_own_write_has_replaced() {
     [1, 2].into_iter().for_each(|node| world.crash(node));
     world.publish();
     written(world.call(0, set("between")));
+    world.crash(0);
+    world.restart(0);
     written(world.call(0, set("new")));
     world.run_until(world.now.mono.plus_ms(100));
     [3, 4].into_iter().for_each(|node| world.crash(node));
@@ -71,6 +73,8 @@ fn a_rebuilt_replica_learns_what_a_hint_of_its_own_write_has_replaced() {
     world.crash(0);
     [3, 4].into_iter().for_each(|node| world.restart(node));
     world.run_until(world.now.mono.plus_ms(5_000));
+    (1..5).for_each(|node| world.crash(node));
+    [1, 2].into_iter().for_each(|node| world.restart(node));
     world.restart_damaged(0);
     world.run_until(world.now.mono.plus_ms(5_000));
     for node in 0..3 {
