@@ -56,25 +56,35 @@ fn a_rebuilt_replica_learns_what_a_hint_of_its_own_write_has_replaced() {
         |value| Request { level: Consistency::Sloppy, ..put(&key, value, WriteContext::Known) };
     written(world.call(1, set("old")));
     world.run();
-    [1, 2].into_iter().for_each(|node| world.crash(node));
+    for node in [1, 2] {
+        world.crash(node);
+    }
     world.publish();
     written(world.call(0, set("between")));
     world.crash(0);
     world.restart(0);
     written(world.call(0, set("new")));
     world.run_until(world.now.mono.plus_ms(100));
-    [3, 4].into_iter().for_each(|node| world.crash(node));
+    for node in [3, 4] {
+        world.crash(node);
+    }
     world.crash(0);
-    [1, 2].into_iter().for_each(|node| world.restart(node));
+    for node in [1, 2] {
+        world.restart(node);
+    }
     world.restart_damaged(0);
     world.run_until(world.now.mono.plus_ms(5_000));
     assert_eq!(world.table(0, &key).holds(&key).entries.len(), 2);
 
     world.crash(0);
-    [3, 4].into_iter().for_each(|node| world.restart(node));
+    for node in [3, 4] {
+        world.restart(node);
+    }
     world.run_until(world.now.mono.plus_ms(5_000));
     (1..5).for_each(|node| world.crash(node));
-    [1, 2].into_iter().for_each(|node| world.restart(node));
+    for node in [1, 2] {
+        world.restart(node);
+    }
     world.restart_damaged(0);
     world.run_until(world.now.mono.plus_ms(5_000));
     for node in 0..3 {
