@@ -163,7 +163,10 @@ impl PollOp {
     fn select(&mut self, journal: &Entries) {
         let first = self.served.values().map(|served| served.offset).min();
         self.examined.start = first.unwrap_or(self.end.offset);
-        let (mut listed, examined_max) = (BTreeSet::new(), Bound::PollEntries.count());
+        // A consumer that changes its replica at every poll must still get past what it knows.
+        let has_newcomer = self.served.values().any(|served| served.is_newcomer);
+        let examined_max = if has_newcomer { usize::MAX } else { Bound::PollEntries.count() };
+        let mut listed = BTreeSet::new();
         for (count, (offset, change)) in journal.since(self.examined.start).enumerate() {
             let partition = change.partition;
             let is_news = change.matches(&self.poll.filter)
