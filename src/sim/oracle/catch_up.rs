@@ -48,6 +48,10 @@ pub(crate) fn check(
     place: Place,
 ) {
     let Some(mut watched) = catch_up.take_if(|it| it.place == place) else { return };
+    // The checks at the end of a run cut links without drawing a fault.
+    if env.network.cuts().any(|(from, to)| from == place || to == place) {
+        return;
+    }
     env.books.check("V4");
     watched.goals.retain(|&(id, goal)| position(hosts, place, id) < Some(goal));
     let Some(&(PartitionId(partition), goal)) = watched.goals.first() else { return };

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::bounds::Bound;
+use peerage_core::causality::NodeId;
 use peerage_core::cluster::{LayoutRingExt, RollbackStatus};
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::Batch;
@@ -29,6 +30,7 @@ use crate::scenario::Place;
 use crate::trace::excuses::{Cause, Reason};
 
 pub(super) const LOST: Reason = Reason::loss("an unannounced copy of a disk voted");
+const UNTOLD: Reason = Reason::anomaly("a starting node took its clone for a rollback");
 const STALE: Reason = Reason::anomaly("an unannounced copy of a disk answered");
 /// How long a put may wait for its disk, or a reply be under way.
 const IN_FLIGHT_US: u64 = 1_000_000;
@@ -70,6 +72,10 @@ struct Rollback {
     ended_us: Option<u64>,
     rebuilt_us: Option<u64>,
     is_reported: bool,
+    /// The members that have admitted a clone, and whether the original has met one of them after
+    /// its startup check. During that check, a clone looks like a start that the disk has forgotten.
+    admitted_by: BTreeSet<NodeId>,
+    could_tell: bool,
     exposed: BTreeSet<Bytes>,
     /// The keys that were written later, while the branches of a fork could still differ.
     exposed_to_fork: BTreeSet<Bytes>,
@@ -257,6 +263,10 @@ impl Rollback {
         // A clone stores and acknowledges writes as soon as a member admits it.
         let is_admitted = is_hidden && view.members.values().any(|member| member.reachable);
         self.has_witness |= is_admitted;
+        if is_hidden {
+            let reached = view.members.iter().filter(|(_, member)| member.reachable);
+            self.admitted_by.extend(reached.map(|(&node, _)| node));
+        }
         if self.served.is_some() || view.recall != RollbackStatus::Whole && !is_admitted {
             return;
         }
@@ -267,8 +277,18 @@ impl Rollback {
         self.served = Some((now_us, (0..layout.partitions).map(is_excused).collect()));
     }
 
+    /// The clone, if its original has learned of it only during a startup check.
+    fn met_at_start(&self) -> Option<Cause> {
+        let period_us = self.served.as_ref()?.0..=self.ended_us?;
+        (self.kind == CopyKind::HiddenClone && !self.could_tell)
+            .then(|| Cause::new("clone", period_us).at(self.owner))
+    }
+
     fn watch_owner(&mut self, host: &Host, now_us: u64) {
         let Some((view, process)) = host.view().zip(host.process.as_ref()) else { return };
+        self.could_tell |= self.ended_us.is_none()
+            && view.recall == RollbackStatus::Whole
+            && self.admitted_by.iter().any(|&node| node != host.node && view.reaches(node));
         if self.ended_us.is_some() {
             self.rebuilt_us = (view.recall == RollbackStatus::Whole).then_some(now_us);
         } else if matches!(view.recall, RollbackStatus::Lost { .. }) && view.actor.is_some() {
@@ -295,9 +315,9 @@ pub(crate) fn observe(truth: &mut GroundTruth, hosts: &Hosts, place: Place, now_
 /// Checks a healed cluster for the report of every copy that has served despite a witness.
 pub(crate) fn check_reports(env: &mut Env, truth: &mut GroundTruth) {
     for rollback in truth.history.rollbacks.each.clone() {
-        if rollback.has_witness && rollback.served.is_some_and(|(_, held)| held.contains(&true)) {
+        if rollback.has_witness && rollback.served.as_ref().is_some_and(|it| it.1.contains(&true)) {
             env.books.check("I2");
-            if !rollback.is_reported {
+            if !rollback.is_reported && !env.books.excuse_keyless(UNTOLD, rollback.met_at_start()) {
                 let text = format!("n{} named no partitions at risk", rollback.owner + 1);
                 truth.violate("I2 a late rollback is reported", text);
             }

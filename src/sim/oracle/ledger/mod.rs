@@ -54,8 +54,8 @@ pub(crate) struct Ledger {
     dropped: BTreeMap<Place, BTreeSet<Event>>,
     /// The LSN of the newest record of a key that was corrupted on a disk.
     corrupted: BTreeMap<Place, BTreeMap<Key, u64>>,
-    /// The keys and LSNs of the records in the segments that faults have deleted.
-    in_lost_files: BTreeMap<Place, Vec<(Key, u64)>>,
+    /// The hosts whose disks have lost a segment to a fault.
+    with_lost_files: BTreeSet<Place>,
     /// The same in the backup of each disk.
     corrupted_in_backup: BTreeMap<Place, BTreeMap<Key, u64>>,
     /// The Values that a fault has hit on any disk of a node, which may return as a backup.
@@ -383,25 +383,21 @@ impl Ledger {
         self.discard_holders_of_lost_values(place);
     }
 
-    /// Must precede the deletion of a segment by a fault.
-    pub(crate) fn before_lost_file(&mut self, place: Place, file: FileName) {
-        let records = self.segment_files.get(&(place, file)).into_iter().flat_map(|it| &it.records);
-        for found in records {
-            if let InspectedKind::Key(record) = &found.contents {
-                self.in_lost_files.entry(place).or_default().push((record.key.clone(), found.lsn));
-            }
-        }
+    /// A fault has deleted a segment.
+    pub(crate) fn note_lost_file(&mut self, place: Place) {
+        self.with_lost_files.insert(place);
     }
 
-    /// A recovery has named these lost records. Those of a deleted segment then hide the older
+    /// A recovery has named these lost records. Those of a deleted segment hide the remaining
     /// records of their keys, as corrupt ones do.
     pub(crate) fn on_named_losses(&mut self, place: Place, named: &[(PartitionId, Token)]) {
-        for (key, lsn) in self.in_lost_files.get(&place).into_iter().flatten() {
-            if named.iter().any(|(_, token)| *token == key.token) {
-                let newest = self.corrupted.entry(place).or_default().entry(key.clone());
-                newest.and_modify(|newest| *newest = (*newest).max(*lsn)).or_insert(*lsn);
-            }
+        if named.is_empty() || !self.with_lost_files.contains(&place) {
+            return;
         }
+        let mut newest = self.newest_with_lsns(place);
+        newest.retain(|key, _| named.iter().any(|(_, token)| *token == key.token));
+        let hidden: Vec<_> = newest.iter().map(|(&key, (lsn, _))| (key.clone(), lsn + 1)).collect();
+        self.corrupted.entry(place).or_default().extend(hidden);
     }
 
     /// Rereads a disk that has lost files; the node is responsible only for the hints that remain.
@@ -414,7 +410,6 @@ impl Ledger {
     pub(crate) fn replace(&mut self, place: Place, node: NodeId, disk: &SimDisk) {
         self.clocks.remove(&place);
         self.corrupted.remove(&place);
-        self.in_lost_files.remove(&place);
         self.dropped.remove(&place);
         self.after_loss(place, node, disk);
         let records =

@@ -183,7 +183,7 @@ impl Disks<'_> {
         files.shuffle(&mut self.env.rng_now(Family::Damage, place, 1));
         let records = InspectedSegment::header_bytes()..u64::MAX;
         if let Some(file) = files.into_iter().find(|file| self.may_damage(place, *file, &records)) {
-            self.truth.ledger.before_lost_file(place, file);
+            self.truth.ledger.note_lost_file(place);
             let host = &mut self.hosts[place];
             host.disk.lose_files(|other| other == file);
             self.truth.ledger.after_loss(place, host.node, &host.disk);
