@@ -1,6 +1,6 @@
 //! Messages between a shard's table, the WAL and the shell (server or simulator), sent by value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -421,13 +421,32 @@ pub impl Corruption {
     /// A number that is the same at the next start unless more is lost. `None` if that cannot be
     /// told, because the list of segments is lost too.
     fn fingerprint(&self) -> Option<u64> {
-        let mut fingerprint = Fingerprint::default();
+        // Recovery finds the regions in an order that changes as segments are compacted.
+        let mut regions = BTreeSet::new();
         for region in &self.regions {
             let FileName::Segment(number) = region.file else { return None };
-            for part in [number.into(), region.offset, region.length] {
-                fingerprint.add(&part.to_le_bytes());
-            }
+            regions.insert([number.into(), region.offset, region.length]);
         }
+        let mut fingerprint = Fingerprint::default();
+        regions.iter().flatten().for_each(|part| fingerprint.add(&part.to_le_bytes()));
         (!self.regions.is_empty()).then(|| fingerprint.finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another fingerprint would cost the node a rebuild and its vote (seed 787425321).
+    #[test]
+    fn the_fingerprint_of_a_loss_does_not_depend_on_the_order_of_its_regions() {
+        let region =
+            |it| CorruptRegion { file: FileName::Segment(it), offset: 8, length: 40, reason: "" };
+        let of = |segments: [_; 3]| {
+            Corruption { regions: segments.map(region).into(), ..Corruption::default() }
+                .fingerprint()
+        };
+        assert_eq!(of([2, 7, 16]), of([2, 16, 7]));
+        assert_ne!(of([2, 7, 16]), of([2, 7, 17]));
     }
 }
