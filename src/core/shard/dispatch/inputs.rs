@@ -24,8 +24,8 @@ use crate::shard::features::{
     Bootstrap, Evictor, Redis, changes, conversion, notifications, search,
 };
 use crate::shard::protocol::consensus::Envelope;
-use crate::shard::protocol::{CallId, Input, Message, Nack, Origin, Relay, Ticket};
-use crate::shard::replica::{Condition, Forwards};
+use crate::shard::protocol::{CallId, Input, Message, Nack, Relay, Ticket};
+use crate::shard::replica::Forwards;
 use crate::shard::replication::batch::locks::Address;
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::content_check::compare;
@@ -244,16 +244,6 @@ impl Features {
     }
 
     fn on_peer(&mut self, cx: &mut Context<'_>, from: NodeId, message: Message) {
-        if let (epoch, &Message::Forward { call, .. }) = message.unfenced()
-            && epoch > cx.view.ring_epoch()
-            && cx.is(Condition::Stalled)
-        {
-            // The layout would have to be stored first, so the write would wait in silence.
-            if self.forwards.is_news(from, call) {
-                cx.fail(Origin::Peer { node: from, call }, cx.refusal(Condition::Stalled));
-            }
-            return;
-        }
         let Some(message) = self.ring.pass_fence(cx, from, message) else { return };
         if let Message::Forward { call, .. } | Message::Broadcast { call, .. } = &message
             && !self.forwards.is_news(from, *call)
@@ -579,7 +569,12 @@ impl Features {
             return;
         }
         for (from, message) in self.ring.expire_fenced(cx) {
-            if let Some(reply) = fence::reject(cx, from, message) {
+            if let Message::Forward { call, .. } = message
+                && self.forwards.is_news(from, call)
+            {
+                // No duplicate of it has run here, and some writes never fail over without a refusal.
+                refuse_message(cx, from, &message, Nack::NotOwner);
+            } else if let Some(reply) = fence::reject(cx, from, message) {
                 self.on_message(cx, from, reply);
             }
         }
