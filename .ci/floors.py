@@ -114,7 +114,8 @@ def shortfalls(summary: dict[str, Any], faults: list[str]) -> list[str]:
     found += [f"no run reached the coverage point '{point}'" for point in missed]
     for name, runs in account["invariants"].items():
         drawn = runs["checked"] + runs["skipped"]
-        if runs["checked"] < CHECKED_SHARE * drawn:
+        # A share of few runs would not allow even one in which the faults leave nothing to check.
+        if runs["checked"] < min(CHECKED_SHARE * drawn, max(drawn - 1, min(drawn, 1))):
             found.append(f"{name} was checked in only {runs['checked']} of {drawn} runs")
     for name in faults:
         runs = account["faults"].get(name, {}).get("runs", 0)
