@@ -348,6 +348,13 @@ impl Bootstrap {
             self.intents.send_own(cx, node);
             cx.send(node, Message::BirthSeeds(info.clone()));
         }
+        if let Some((_, layout)) = &consensus.acceptor().accepted {
+            // The members of that bootstrap answer with its layout, whose push may have been lost.
+            let members = cx.links.iter().filter(|(_, peer)| peer.cluster == Some(layout.cluster));
+            for node in members.map(|(node, _)| node).collect::<Vec<_>>() {
+                cx.send(node, Message::BirthSeeds(info.clone()));
+            }
+        }
         if consensus.acceptor().accepted.is_none()
             && let Some(text) = self.intents.conflict(cx, &nodes.keys().copied().collect())
         {

@@ -300,3 +300,24 @@ fn nodes_with_a_peer_list_bootstrap_as_soon_as_the_last_one_is_there() {
         assert!(world.layout(0).unwrap().extension.first_primary.is_some());
     }
 }
+
+/// The members push the layout only once for each link (seed 3182689793).
+#[test]
+fn a_founder_that_missed_the_decision_and_the_pushes_asks_for_the_layout() {
+    for seed in 0..30 {
+        let mut world = world(seed, &ring(3));
+        (0..3).for_each(|node| world.start(node));
+        while (0..3).all(|node| world.layout(node).is_none()) {
+            world.run_ms(1);
+        }
+        let Some(late) = (0..3).find(|&node| world.layout(node).is_none()) else { continue };
+        world.kill(late);
+        world.run_ms(1_000);
+        world.loss_percent = 70;
+        world.start(late);
+        world.run_ms(500);
+        world.loss_percent = 0;
+        world.run_ms(10_000);
+        world.assert_converged();
+    }
+}
