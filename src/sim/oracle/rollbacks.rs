@@ -73,7 +73,7 @@ struct Rollback {
     rebuilt_us: Option<u64>,
     is_reported: bool,
     /// The members that have admitted a clone, and whether the original has met one of them after
-    /// its startup check. During that check, a clone looks like a start that the disk has forgotten.
+    /// its startup check. During that check, a clone looks like a forgotten start.
     admitted_by: BTreeSet<NodeId>,
     could_tell: bool,
     exposed: BTreeSet<Bytes>,

@@ -572,7 +572,7 @@ impl Features {
             if let Message::Forward { call, .. } = message
                 && self.forwards.is_news(from, call)
             {
-                // No duplicate of it has run here, and some writes never fail over without a refusal.
+                // No duplicate of it has run here, and some writes fail over only if refused.
                 refuse_message(cx, from, &message, Nack::NotOwner);
             } else if let Some(reply) = fence::reject(cx, from, message) {
                 self.on_message(cx, from, reply);

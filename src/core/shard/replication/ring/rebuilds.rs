@@ -3,9 +3,9 @@
 //! Corrupt bytes are never overwritten and a missing segment stays listed, so every start finds the
 //! same loss again. A node-local record per partition names the loss that it has recovered from.
 //!
-//! A rebuild may end without some events of the WAL's clock, which only a hint still holds. The next
-//! start restores those events but not their effects, so it compares the keys once more. The record
-//! of such a rebuild has the complement of the fingerprint.
+//! A rebuild may end without some events of the WAL's clock, which only a hint still holds. The
+//! next start restores those events but not their effects, so it compares the keys once more. The
+//! record of such a rebuild has the complement of the fingerprint.
 
 use std::collections::BTreeSet;
 
