@@ -10,7 +10,7 @@ use crate::api::{
 };
 use crate::causality::{ActorExt as _, PartitionClock, SessionToken};
 use crate::cluster::{Layout, qualified_zone};
-use crate::hash::{BucketId, Key};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::REQUEST_MEMORY_MS;
 use crate::shard::view::ShardView;
 use crate::time::Hlc;
@@ -126,6 +126,22 @@ fn a_delete_at_local_uses_the_log_although_the_leaders_timestamps_are_ahead() {
     }
     let reply = world.call(4, local(delete(&key)));
     assert!(matches!(&reply, Reply::Written(it) if it.dot.actor.is_log()), "{reply:?}");
+}
+
+/// Only a repair would have to wait, and that needs the other site (seed 3182691144).
+#[test]
+fn a_read_at_local_beside_a_corrupt_record_does_not_wait_for_a_lost_vote() {
+    let (mut world, key) = (world(2, 3, 1), Key::plain("k"));
+    assert!(world.call(0, increment(&key)).has_written());
+    world.run_until(world.now.mono.plus_ms(100));
+    world.restart_rebuilding(1);
+    while world.nodes[1].units[0].shard.ready_clock(PartitionId(0)).is_none() {
+        assert!(world.step_once());
+    }
+    isolate(&mut world, &[0, 1, 2]);
+    world.table(0, &key).damage(&key);
+    let reply = world.call(0, local(get(&key)));
+    assert!(matches!(reply, Reply::Read(_)), "{reply:?}");
 }
 
 #[test]

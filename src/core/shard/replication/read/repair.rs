@@ -133,7 +133,9 @@ impl ReadOp {
     /// Whether every replica has been asked, or still can be. If not, no lost record is repaired.
     pub(super) fn may_hear_all_replicas(&self, cx: &Context<'_>) -> bool {
         let is_asked = |node| self.replicas.iter().any(|call| call.node == node);
-        self.place.replica_set.iter().all(|&node| cx.view.reaches(node) || is_asked(node))
+        let quorum = self.quorum(cx.view);
+        let may_ask = |node| cx.view.reaches(node) && quorum.members().any(|it| it == node);
+        self.place.replica_set.iter().all(|&node| may_ask(node) || is_asked(node))
     }
 
     /// Whether a replica that lost data has a version that no intact one knows. Any other holder
