@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::harness::world::{Faults, World, delete, put};
-use crate::api::{Consistency, Request, WriteContext};
+use crate::api::{Command, Consistency, Op, Request, WriteContext};
 use crate::causality::Object;
-use crate::hash::Key;
+use crate::hash::{Key, PartitionId};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -105,4 +105,26 @@ fn a_rebuilt_replica_stores_no_long_context_with_a_small_value() {
     let [small, large] = [small, large].map(|key| world.table(0, &key).holds(&key));
     assert_eq!((&small.entries[0].payload[..], small.ctx.len()), (&b"19"[..], 0));
     assert!(large.ctx.len() >= 20, "a large value is not worth a second write");
+}
+
+/// The rebuild waits for the repair, and the lost vote for the rebuild (seed 3182690898).
+#[test]
+fn a_replica_without_its_vote_helps_to_repair_a_corrupt_record() {
+    let (key, counter) = (Key::plain("k"), Key::plain("counter"));
+    let increment =
+        Request::new(Op::Conditional(Box::new(Command::Increment { key: counter, by: 1 })));
+    let faults = Faults { delay_us: 200, sync_us: 200, ..Faults::default() };
+    let mut world = World::new(7, 3, 1, 3, 1, faults);
+    assert!(world.call(0, increment.clone()).has_written());
+    assert!(world.call(0, put(&key, "v", WriteContext::Known)).has_written());
+    world.run();
+    world.restart_rebuilding(1);
+    while world.nodes[1].units[0].shard.ready_clock(PartitionId(0)).is_none() {
+        assert!(world.step_once());
+    }
+    world.table(0, &key).damage(&key);
+    world.restart_rebuilding(2);
+    world.run_until(world.now.mono.plus_ms(30_000));
+    let reply = world.call(0, increment);
+    assert!(reply.has_written(), "{reply:?}");
 }

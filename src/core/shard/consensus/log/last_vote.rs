@@ -86,7 +86,8 @@ pub(super) fn doubt(acceptor: &Acceptor, follower: &Follower) -> Doubt {
                 || !follower.has_learned(&vote.1.head) && !is_superseded(vote, follower))
     };
     let entry = acceptor.vote().filter(is_open).map(|(_, entry)| Arc::clone(entry));
-    Doubt { is_total: acceptor.ticket().is_some(), entry }
+    let is_lost = acceptor.ticket().is_some();
+    Doubt { is_total: is_lost, is_lost, entry }
 }
 
 /// Whether a majority holds a later vote, so that no leader will choose this one any more.

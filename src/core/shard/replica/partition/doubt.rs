@@ -33,6 +33,8 @@ pub(crate) const REPLICAS_MIN: usize = 3;
 pub(crate) struct Doubt {
     /// The replica does not know what it has voted for.
     pub(crate) is_total: bool,
+    /// Its record is lost, and not just unread.
+    pub(crate) is_lost: bool,
     /// The entry that the replica voted for, while its outcome is unknown.
     pub(crate) entry: Option<Arc<LogEntry>>,
 }
@@ -77,6 +79,10 @@ impl Doubt {
         let token = if let Message::Read { key, .. } = read {
             Some(key.token)
         } else if let Message::Page { of: PageOf::Token, scan, .. } = read {
+            if self.is_lost {
+                // The log may be unable to readmit this replica before that repair is done.
+                return false;
+            }
             // The vote may be undecided until the replica that asks has repaired this token.
             Some(scan.cursor)
         } else {

@@ -640,7 +640,7 @@ impl KeyCompareOp {
         for (replica, &node) in self.replicas.iter().enumerate().skip(1) {
             let call = cx.operations.call(self.id, self.group * REQUESTS_PER_GROUP + replica);
             let message = Message::read_object(call, self.partition, key.clone(), TIMEOUT_MS);
-            cx.send(Seq(0), node, cx.view.settled_if(self.only.is_some(), message));
+            cx.send(Seq(0), node, message);
         }
         let asked = (1..self.replicas.len()).collect();
         let (merged, seen) = (Object::default(), BTreeSet::new());
