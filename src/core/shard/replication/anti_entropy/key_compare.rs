@@ -614,6 +614,12 @@ impl KeyCompareOp {
                 }
                 anti_entropy.clear_comparison(cx, self.partition);
                 anti_entropy.repair_next_token(cx, token);
+                if !anti_entropy.comparing.contains(&self.partition) {
+                    // A rebuild that a corrupt record has stopped waits for this.
+                    for &other in &self.replicas[1..] {
+                        anti_entropy.send_clock(cx, (self.partition, other), true);
+                    }
+                }
                 return None;
             }
             let range_end = self.range_end();
