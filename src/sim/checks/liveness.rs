@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Consistency;
-use peerage_core::hash::{Key, PartitionId};
+use peerage_core::hash::Key;
 use peerage_core::shard::ShardLocksExt as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -13,8 +13,8 @@ use rand::seq::SliceRandom as _;
 use super::both_sides;
 use crate::clients::{CLIENT_TIMEOUT_US, Client};
 use crate::machines::{Hosts, Process};
-use crate::oracle::GroundTruth;
 use crate::oracle::late_replies::{MAJORITY_IS_LIVE, probe, watch_read};
+use crate::oracle::{GroundTruth, catch_up};
 use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::{Answered, Operation, Place, Request};
 use crate::trace::excuses::Reason;
@@ -127,20 +127,8 @@ pub(super) fn require_replies(
     world.truth.violate(invariant, text);
 }
 
-/// The time that small ranges add to a key comparison of the largest partition. A replica that is
-/// behind cannot vote before that ends, and each range waits for a round trip and two operations
-/// of the disks. With the range size of a real node this is zero.
 pub(crate) fn comparison_us(world: &World, core: &[Place]) -> u64 {
-    let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
-    for &place in core {
-        for record in world.truth.ledger.current(place) {
-            *records.entry((place, record.partition)).or_default() += 1;
-        }
-    }
-    let options = &world.env.options;
-    let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
-    let delay_us = options.network.delay_max_us + options.sites().latency_max_us();
-    ranges * 2 * (options.disk_us + delay_us)
+    catch_up::comparison_us(&world.truth, &world.env.options, core)
 }
 
 /// A read of every key and writes of some new keys, restricted to those for which the core has

@@ -1,6 +1,8 @@
 //! Invariant V4: a restarted node says that it has caught up only once it has applied each log as
 //! far as all other replicas had when it started.
 
+use std::collections::BTreeMap;
+
 use peerage_core::causality::{ActorExt, Dot};
 use peerage_core::hash::PartitionId;
 
@@ -9,6 +11,7 @@ use super::health::Condition;
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
 use crate::scenario::faults::Fault;
+use crate::scenario::options::Options;
 
 /// A node that has started in an otherwise healthy cluster.
 #[derive(Debug)]
@@ -63,6 +66,21 @@ pub(crate) fn check(
     } else {
         *catch_up = Some(watched);
     }
+}
+
+/// The time that small ranges add to a key comparison of the largest partition. A replica that is
+/// behind cannot vote before that ends, and each range waits for a round trip and two operations
+/// of the disks. With the range size of a real node this is zero.
+pub(crate) fn comparison_us(truth: &GroundTruth, options: &Options, core: &[Place]) -> u64 {
+    let mut records = BTreeMap::<(Place, PartitionId), u64>::new();
+    for &place in core {
+        for record in truth.ledger.current(place) {
+            *records.entry((place, record.partition)).or_default() += 1;
+        }
+    }
+    let ranges = records.into_values().max().unwrap_or(0) / u64::from(options.range_keys.max(1));
+    let delay_us = options.network.delay_max_us + options.sites().latency_max_us();
+    ranges * 2 * (options.disk_us + delay_us)
 }
 
 /// How far a replica has applied the log of a partition.

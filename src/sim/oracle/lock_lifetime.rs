@@ -8,7 +8,8 @@
 //! A log may be slow to serve although it has such a majority: beside lost messages, a ring change
 //! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
 //! while the replica catches up with the log, because its lock stands in for the missing values,
-//! and while a majority of either log needs a replica that must catch up before it can vote.
+//! and while a majority of either log needs a replica that must catch up before it can vote. A
+//! replica that catches up also gets the time that tiny comparison ranges take.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -20,7 +21,7 @@ use peerage_core::hash::PartitionId;
 use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
 
 use super::GroundTruth;
-use super::catch_up::position;
+use super::catch_up::{comparison_us, position};
 use super::majority::{Topology, is_majority_of};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
@@ -131,7 +132,12 @@ impl LockLifetimes {
                 orphan.unhindered_us = now_us;
             }
             let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
-            if now_us > since_us + orphan.bound_us {
+            let is_comparing = || {
+                position(hosts, place, partition) < orphan.goal
+                    && now_us
+                        <= since_us + orphan.bound_us + comparison_us(truth, &env.options, &[place])
+            };
+            if now_us > since_us + orphan.bound_us && !is_comparing() {
                 let (node, id, ms) =
                     (place + 1, partition.0, (now_us - orphan.servable_us) / 1_000);
                 let text = format!("in partition {id}, n{node} has kept {intent:?} for {ms} ms");
