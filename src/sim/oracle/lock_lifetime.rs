@@ -85,13 +85,8 @@ impl LockLifetimes {
             return;
         }
         truth.sample_health(env, hosts);
-        let options = &env.options;
-        let hop_us =
-            options.network.delay_max_us + options.disk_us + options.sites().latency_max_us();
-        let costs = env.costs();
-        let work_us = orphans.len() as u64 * (costs.input_us + costs.message_us);
-        let bound_us = BOUND_US + HOPS * (hop_us + work_us);
-        let is_lossy = !options.network.is_reliable();
+        let bound_us = bound_us(env, orphans.len());
+        let is_lossy = !env.options.network.is_reliable();
         let has_unseen_fault = !are_faults_known(&truth.health.topology, hosts);
         for holding @ (place, partition, intent) in orphans {
             let has_majorities = |layout: &Layout| {
@@ -150,6 +145,15 @@ impl LockLifetimes {
             self.orphans.insert(holding, orphan);
         }
     }
+}
+
+/// The time to free a lock while so many have no owner.
+fn bound_us(env: &Env, orphans: usize) -> u64 {
+    let options = &env.options;
+    let hop_us = options.network.delay_max_us + options.disk_us + options.sites().latency_max_us();
+    let costs = env.costs();
+    let work_us = orphans as u64 * (costs.input_us + costs.message_us);
+    BOUND_US + HOPS * (hop_us + work_us)
 }
 
 fn orphans(hosts: &Hosts) -> Vec<Holding> {
