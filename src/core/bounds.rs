@@ -135,7 +135,7 @@ bounds! {
     UploadIdleMs = "upload_idle_ms", 1_000, crate::limits::UPLOAD_IDLE_MS;
     /// How long a journal of the change feed is kept without a reader, who must then start again.
     JournalKeptMs = "journal_kept_ms", 5_000, crate::limits::JOURNAL_KEPT_MS;
-    /// The entries of that journal that one poll examines. The next poll goes on from there.
+    /// The entries of that journal that one poll examines, unless it comes from another journal.
     PollEntries = "poll_entries", 64, 65_536;
 }
 

@@ -431,7 +431,8 @@ pub(crate) const EVICTIONS_MAX: usize = 512;
 pub(crate) const EVICTION_HELD_WRITES_MAX: usize = 16_384;
 /// Time without a turn or a sweep after which a shard counts as stuck, in milliseconds.
 pub const SHARD_STUCK_MS: u64 = 10_000;
-/// Duration of one WAL write or fsync after which the disk is reported as stalled, in milliseconds.
+/// Duration of one read, write or fsync after which the disk is reported as stalled, in
+/// milliseconds.
 pub const DISK_STALLED_MS: u64 = 5_000;
 /// Duration of every recent fsync from which the disk is reported as slow, in milliseconds.
 pub const DISK_SLOW_MS: u64 = 200;

@@ -138,8 +138,8 @@ impl<'a> Quorums<'a> {
         self.layout.supports(Capability::ConsensusShortcuts) && !self.is_changing
     }
 
-    /// Whether a leader may reply while only the votes show a write. An upgrade during a ring
-    /// change leaves nodes unfenced whose reads ignore votes.
+    /// Whether a leader may reply while only the votes show a write. It may not during a ring
+    /// change: a node may have missed an upgrade since that began, and its reads ignore votes.
     pub(super) fn allows_early_replies(&self) -> bool {
         self.allows_shortcuts() && self.layout.stage().is_none()
     }

@@ -123,7 +123,8 @@ pub enum Message {
         session: Option<Box<PartitionClock>>,
         /// For a read before a write, that write's id. A replica that has already applied the write
         /// reports that instead of the object. Any other replica adds its open consensus rounds to
-        /// the context. The id 0 asks only for those rounds.
+        /// the context. The id 0 asks only for those rounds. If such a read waits for open votes,
+        /// it also waits at a replica that would delay the write (`Doubt::delays_writes`).
         write: Option<RequestId>,
     },
     /// The response to `Read`.

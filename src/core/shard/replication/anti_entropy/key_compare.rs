@@ -615,7 +615,7 @@ impl KeyCompareOp {
                 anti_entropy.clear_comparison(cx, self.partition);
                 anti_entropy.repair_next_token(cx, token);
                 if !anti_entropy.comparing.contains(&self.partition) {
-                    // A rebuild that a corrupt record has stopped waits for this.
+                    // A peer whose rebuild met the corrupt record resumes when it gets this clock.
                     for &other in &self.replicas[1..] {
                         anti_entropy.send_clock(cx, (self.partition, other), true);
                     }

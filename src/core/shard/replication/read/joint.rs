@@ -30,8 +30,8 @@ impl Confirming {
 }
 
 impl ReadOp {
-    /// Discards all answers and starts again, unless the replica set is still the same. An upgrade
-    /// that lets leaders reply before the values have spread makes them worthless too.
+    /// Discards all answers and starts again, unless the replica set is still the same. It also
+    /// starts again after an upgrade from level 3 or below, because its answers ignored open votes.
     pub(crate) fn on_ring_change(mut self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let now = cx.view.replica_set(self.place.partition).unwrap_or(self.place.replica_set);
         let is_upgraded = self.ignores_votes && cx.view.supports(Capability::SettledRequests);

@@ -99,7 +99,8 @@ impl Ring {
 /// Drops a message as the network might. The outcome of a forwarded write counts towards no
 /// quorum here, so it is returned for delivery.
 ///
-/// A forwarded write is not refused: it may be a duplicate of one that was applied.
+/// A forwarded write is not refused here: it may be a duplicate of one that was applied. The caller
+/// refuses one that has expired if it knows that call to be new.
 pub(crate) fn reject(cx: &mut Context<'_>, from: NodeId, message: Message) -> Option<Message> {
     if !matches!(message, Message::Forward { .. } | Message::Broadcast { .. }) {
         refuse_message(cx, from, &message, Nack::NotOwner);
