@@ -187,11 +187,21 @@ pub(crate) fn first_named_key(transaction: &Transaction) -> Option<Key> {
     })
 }
 
-/// The number of a transaction's commands that replace strings.
-pub(crate) fn count_sets(transaction: &Transaction) -> usize {
+/// Whether a command replaces strings, and neither it nor its reply depends on what they held.
+fn is_blind_set(arguments: Arguments<'_>) -> bool {
+    if arguments.is(0, "set") {
+        SetOptions::parse(arguments).is_ok_and(|it| !it.reads() && it.expiry != Expiry::Kept)
+    } else if arguments.is(0, "setex") || arguments.is(0, "psetex") {
+        of_setex(arguments).is_ok()
+    } else {
+        arguments.is(0, "mset")
+    }
+}
+
+/// The number of a transaction's commands that replace strings without looking at them.
+pub(crate) fn count_blind_sets(transaction: &Transaction) -> usize {
     let all = transaction.statements.iter().map(|it| Arguments::of(it, transaction.bucket));
-    let names = ["set", "setex", "psetex", "mset"];
-    all.filter(|arguments| names.into_iter().any(|name| arguments.is(0, name))).count()
+    all.filter(|&arguments| is_blind_set(arguments)).count()
 }
 
 /// The keys that a transaction sets before it has looked at them, sorted.
@@ -201,11 +211,7 @@ pub(crate) fn blindly_set_keys(transaction: &Transaction) -> Vec<Bytes> {
     for statement in transaction.statements.iter().filter(|_| !transaction.has_script) {
         let arguments = Arguments::of(statement, transaction.bucket);
         let Some(command) = commands::find(arguments.at(0)) else { continue };
-        let is_blind = matches!(command.route, Route::Shortcut(Shortcut::Mset))
-            || command.route == Route::Shortcut(Shortcut::Setex) && of_setex(arguments).is_ok()
-            || command.route == Route::Shortcut(Shortcut::Set)
-                && SetOptions::parse(arguments)
-                    .is_ok_and(|it| !it.reads() && it.expiry != Expiry::Kept);
+        let is_blind = is_blind_set(arguments);
         for index in command.key_indexes(arguments) {
             keys.entry(arguments.bytes(index)).or_insert(is_blind);
         }

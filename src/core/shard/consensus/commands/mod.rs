@@ -17,7 +17,7 @@ mod transaction;
 mod version;
 mod workspace;
 
-use crate::api::{Command, Condition, Fault, Page, Read, Reply, Written};
+use crate::api::{Command, Condition, Expiry, Fault, Page, Read, Reply, Written};
 use crate::causality::{Object, encode_context};
 use crate::hash::{Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
@@ -100,6 +100,15 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
         || matches!(command, Command::DeleteOld(delete) if !delete.reads_values)
 }
 
+/// Whether a command replaces strings, and neither it nor its reply depends on what they held.
+fn is_blind_set(command: &Command, previous: bool) -> bool {
+    match command {
+        Command::Set { expiry, .. } => *expiry != Expiry::Kept && is_blind(command, previous),
+        Command::SetMany { .. } => !previous,
+        _ => false,
+    }
+}
+
 /// The refusal of a read whose answer would be too long.
 pub(crate) fn answer_too_long() -> Fault {
     let text =
@@ -144,7 +153,7 @@ fn write(workspace: &mut Workspace, command: &Command, previous: bool) -> Result
     let unseen = expected.as_ref().and_then(|expected| expected.unseen_siblings(workspace));
     let events = if expected.is_none_or(|expected| expected.is_met(workspace)) {
         let key_events = keyspace.take_events();
-        workspace.only_sets = matches!(command, Command::Set { .. } | Command::SetMany { .. });
+        workspace.only_sets = is_blind_set(command, previous);
         let committed = workspace.commit(workspace::effects_of(keyspace));
         workspace.only_sets = false;
         let events = committed?;

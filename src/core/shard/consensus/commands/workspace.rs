@@ -107,7 +107,7 @@ pub(crate) struct Workspace {
     /// The keys that the current command writes without reading them, sorted. Such writes rank like
     /// plain writes.
     pub(crate) blind: Vec<Bytes>,
-    /// Whether all writes of the current command are SETs, which a running flush spares.
+    /// Whether all writes of the current command are plain SETs, which a running flush spares.
     pub(crate) only_sets: bool,
     /// The round that values name (`causality/rounds.rs`).
     pub(crate) round: Option<RoundIds>,

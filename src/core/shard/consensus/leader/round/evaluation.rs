@@ -19,7 +19,7 @@ use crate::ordering::SmallMap;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::redis::eval::{BulkBudget, Environment, Stop};
 use crate::redis::notifications::KeyEvent;
-use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_sets};
+use crate::redis::transaction::{add_missing_keys, blindly_set_keys, count_blind_sets};
 use crate::redis::{Evaluated, Value, receivers};
 use crate::shard::calls::Fetch;
 use crate::shard::consensus::commands::{self, Deletions, Room, Workspace};
@@ -460,8 +460,9 @@ impl<'a> Evaluation<'a> {
         if (transaction.is_block || transaction.statements.len() > 1)
             && (view.has_primary() || view.is_linearizable(transaction.bucket.id()))
         {
-            let sets = count_sets(transaction);
-            self.workspace.only_sets = sets == transaction.statements.len();
+            let sets = count_blind_sets(transaction);
+            self.workspace.only_sets =
+                sets == transaction.statements.len() && transaction.watched.is_empty();
             may_set_blindly = sets > 0 && !self.workspace.only_sets;
         }
         if may_set_blindly {
