@@ -77,6 +77,8 @@ EXCUSE_CEILINGS = {
     "a request timed out on slow disks, and was sent again": 4,
     "a secondary was cut off from a working primary": 4,
     "a sick node stalled with a convergent write in flight": 4,
+    "a torn promise followed a lost write": 1,
+    "most clocks were ahead when a log dropped request ids": 1,
     "a voter stopped before a rebuilt one had its vote back": 4,
     "a waiting write outlasted a tiny table of request ids": 4,
     "a majority was cut off before a ring change ended": 1,

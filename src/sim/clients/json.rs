@@ -20,7 +20,8 @@ use super::io::Io;
 use super::ordered::OrderedClient;
 use super::pace::{self, Pace};
 use super::retries::{
-    Attempts, LateRetry, SentWrite, asks_for_previous, check_doubles, retry_if_delayed,
+    Attempts, LateRetry, SentWrite, asks_for_previous, check_doubles, is_behind_fast_clocks,
+    retry_if_delayed,
 };
 use super::scans::{Query, Replica};
 use super::search::{Found, Searcher};
@@ -662,6 +663,7 @@ impl Pending {
         if let Some((expected, invariant)) = &self.expect
             && !answer.is(expected)
             && !retry_if_delayed(io.env, (io.hosts, io.truth), invariant, &self.kind, answer)
+            && !is_behind_fast_clocks(io, invariant, &self.kind, bytes)
         {
             let text = io.env.trace.journal.wrong_reply(client, expected, Some(bytes));
             io.truth.history.violate(invariant, &self.kind.key(), text);

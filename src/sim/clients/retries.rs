@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use peerage_core::api::{Consistency, RequestId};
+use peerage_core::api::{Consistency, RequestId, Subcode};
 use peerage_core::bounds::Bound;
 use peerage_core::hash::Key;
 
@@ -32,6 +32,7 @@ const SLOW_DISKS: Reason = Reason::delay("a request timed out on slow disks, and
 /// The invariant that a false outcome violates.
 const TRUE: &str = "O2 OUTCOME is correct";
 const CATCH_UP: Reason = Reason::delay("a read waited for a voter to catch up");
+const FAST_CLOCKS: Reason = Reason::delay("most clocks were ahead when a log dropped request ids");
 
 /// A write that is sent more than once.
 #[derive(Clone, Debug)]
@@ -244,6 +245,19 @@ fn again(first: WriteId, at: u64) -> Bytes {
 /// number so that a recorded run replays identically.
 pub(crate) fn asks_for_previous(id: WriteId) -> &'static str {
     if id.0.is_multiple_of(4) { ",\"previous\":true" } else { "" }
+}
+
+/// Excuses an unknown outcome on one side of a split, if most clocks were once later than now. A
+/// log then took that time for the present, and a side may have too few clocks to correct it.
+pub(crate) fn is_behind_fast_clocks(
+    io: &mut Io<'_>,
+    invariant: &str,
+    kind: &Kind,
+    reply: &[u8],
+) -> bool {
+    let is_dropped = Subcode::ResultsDropped.is_in(&String::from_utf8_lossy(reply));
+    let cause = io.truth.history.fast_majority(io.env.now_us);
+    invariant == IS_AVAILABLE && is_dropped && io.env.books.excuse(FAST_CLOCKS, &kind.key(), cause)
 }
 
 /// Queues a retry of a checker request that timed out on slow disks or behind a log, if time

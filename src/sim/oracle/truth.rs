@@ -18,6 +18,7 @@ use super::late_replies::CheckerRetries;
 use super::ledger::{Event, Ledger};
 use super::ordered::Ordered;
 use super::{Claim, History, WriteId};
+use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Env, Hosts};
 use crate::scenario::Place;
 use crate::scenario::sites::Sites;
@@ -105,7 +106,13 @@ impl GroundTruth {
     pub(crate) fn note_time(&mut self, hosts: &Hosts, now_us: u64) {
         let clocks = hosts.iter().map(|host| host.clock.unix_ms(now_us));
         self.history.note_slowest_clock(clocks.clone().min().unwrap_or_default(), now_us);
-        self.history.note_time(clocks.max().unwrap_or_default());
+        let highest_ms = clocks.clone().max().unwrap_or_default();
+        let is_of_half = |ms: &u64| 2 * clocks.clone().filter(|it| it >= ms).count() >= hosts.len();
+        if highest_ms > UNIX_MS_START + now_us / 1_000 {
+            let median_ms = clocks.clone().filter(is_of_half).max().unwrap_or_default();
+            self.history.note_median_clock(median_ms, now_us);
+        }
+        self.history.note_time(highest_ms);
     }
 
     /// Whether a node's disk, or one that it had before, has held an event.

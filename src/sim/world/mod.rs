@@ -430,7 +430,7 @@ impl World {
     fn on_exit(&mut self, place: Place, why: String) {
         self.env.trace.note(self.env.now_us, Some(place), "ended", why.as_bytes(), || why.clone());
         recovery::check_exit(&mut self.truth, &self.hosts, place, &why);
-        if self.on_removal(place, &why) {
+        if self.on_removal(place, &why) || self.on_corrupt_promises(place, &why) {
             return;
         }
         self.hosts[place].ended = Some(why);

@@ -51,6 +51,8 @@ use rounds::{Contact, KnownRounds};
 
 /// Buffer size for a handshake message; a dialler builds several per second.
 const GREETING_BYTES: usize = 512;
+/// Why a process ends whose newest control record of a slot is corrupt.
+pub(crate) const CORRUPT_PROMISES: &str = "what this node promised its cluster is damaged";
 
 /// The startup configuration of a process.
 #[derive(Clone, Debug)]
@@ -681,8 +683,7 @@ impl Process {
     fn run(&mut self, now: Now, found: peerage_core::store::Recovered, out: &mut Vec<Effect>) {
         let setup = &self.setup;
         if !found.damage.slots.is_empty() {
-            let text =
-                format!("what this node promised its cluster is damaged: {:?}", found.damage);
+            let text = format!("{CORRUPT_PROMISES}: {:?}", found.damage);
             return out.push(Effect::Ended(text));
         }
         let rebuilding = found.damage.unnamed || !found.damage.partitions.is_empty();

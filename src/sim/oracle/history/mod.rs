@@ -132,6 +132,8 @@ pub struct History {
     ends: BTreeMap<u64, Vec<Event>>,
     /// The period in which some wall clock was too slow to judge the dates of request ids.
     slow_clock: Option<Cause>,
+    /// The highest time that half of the wall clocks have reached at once, and when that was.
+    highest_median: (u64, u64),
     /// The most advanced wall clock of any node.
     unix_ms: u64,
     /// The highest time that any wall clock has shown.

@@ -28,6 +28,17 @@ impl History {
         }
     }
 
+    pub(crate) fn note_median_clock(&mut self, unix_ms: u64, now_us: u64) {
+        self.highest_median = self.highest_median.max((unix_ms, now_us));
+    }
+
+    /// The cause, if half of the clocks have shown a time that is still over a minute away.
+    pub(crate) fn fast_majority(&self, now_us: u64) -> Option<Cause> {
+        let (unix_ms, at_us) = self.highest_median;
+        (unix_ms > UNIX_MS_START + now_us / 1_000 + 60_000)
+            .then(|| Cause::new("fast clocks", at_us..=now_us))
+    }
+
     /// Excuses the repetition of an event whose request id was forgotten, if the leader could not
     /// tell the age of the id, or had to complete a logged batch.
     fn excuse_repetition(&mut self, mint: &Mint<'_>, id: WriteId, earlier: Dot) -> bool {

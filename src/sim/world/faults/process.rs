@@ -15,12 +15,16 @@ use rand::RngExt as _;
 
 use super::Planner;
 use super::planner::Plan;
+use crate::machines::process::CORRUPT_PROMISES;
 use crate::machines::{Env, Host, Hosts, Process, SimDisk};
 use crate::oracle::GroundTruth;
 use crate::oracle::rollbacks::CopyKind;
 use crate::scenario::Place;
 use crate::scenario::faults::{DiskFault, Fault, NodeFault, RingStep};
+use crate::trace::excuses::{Cause, Reason};
 use crate::world::World;
+
+const TORN_AFTER_LOSS: Reason = Reason::delay("a torn promise followed a lost write");
 
 impl World {
     /// Returns whether the fault has taken effect.
@@ -162,6 +166,17 @@ impl World {
             self.truth.history.rollbacks.watch_restore(place, has_witness);
         }
         true
+    }
+
+    /// Empties the directory of a node that refuses to start, as its error advises. The budget
+    /// spares all promises, but a write that went astray and a torn one behind it look like one
+    /// corrupt range, which may have held a promise. Returns whether the node was restarted.
+    pub(crate) fn on_corrupt_promises(&mut self, place: Place, why: &str) -> bool {
+        let is_astray = |cause: &Cause| ["lost_write", "misdirected_write"].contains(&cause.name);
+        let cause = self.truth.corruption(place).filter(is_astray);
+        why.starts_with(CORRUPT_PROMISES)
+            && self.env.books.excuse_keyless(TORN_AFTER_LOSS, cause)
+            && self.replace_disk(place, SimDisk::default())
     }
 
     fn replace_disk(&mut self, place: Place, mut disk: SimDisk) -> bool {
