@@ -2,6 +2,7 @@
 
 use super::liveness;
 use crate::machines::Process;
+use crate::oracle::catch_up::throttled_copy_us;
 use crate::scenario::Place;
 use crate::scenario::faults::RingStep;
 use crate::world::World;
@@ -15,25 +16,6 @@ const OPERATOR_US: u64 = 15_000_000;
 /// Time in which a command that was answered with `undecided` may still be decided.
 const UNDECIDED_US: u64 = 3_000_000;
 
-/// The time that a scenario's own rate limit adds to a copy of the largest node. Each replica may
-/// have to send each record, and all may fall to one shard, which has only its share of the rate.
-fn throttled_copy_us(world: &World) -> u64 {
-    /// About what a record takes in a listing and an answer, besides its values.
-    const RECORD_BYTES: usize = 200;
-    let options = &world.env.options;
-    let bytes_per_s = options.log.extras.sync_bytes_per_s / u64::from(options.shards);
-    if bytes_per_s == 0 {
-        return 0;
-    }
-    let stored_bytes = |place: Place| {
-        let records = world.truth.ledger.current(place);
-        let values = records.flat_map(|record| &record.object.entries);
-        values.map(|entry| RECORD_BYTES + entry.payload.len()).sum::<usize>()
-    };
-    let bytes = (0..world.hosts.len()).map(stored_bytes).max().unwrap_or(0) as u64;
-    bytes * u64::from(options.replicas) * 1_000_000 / bytes_per_s
-}
-
 /// Heals everything and lets the ring changes finish, and then the removed hosts join again.
 pub(crate) fn finish_ring_changes(world: &mut World) {
     if !world.operator.has_commands && world.env.options.newcomers == 0 {
@@ -43,7 +25,10 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
     world.heal();
     let places: Vec<Place> = (0..world.hosts.len()).collect();
     let copies_us = places.len() as u64 * liveness::comparison_us(world, &places);
-    let end_us = world.env.now_us + FINISHING_US + copies_us + throttled_copy_us(world);
+    let end_us = world.env.now_us
+        + FINISHING_US
+        + copies_us
+        + throttled_copy_us(&world.truth, &world.env.options, world.hosts.len());
     let is_settled = |it: &World| it.operator.is_settled(&it.truth, &it.hosts);
     loop {
         if let Some(site) = world.truth.budget.lost_site {

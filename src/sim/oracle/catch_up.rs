@@ -83,6 +83,24 @@ pub(crate) fn comparison_us(truth: &GroundTruth, options: &Options, core: &[Plac
     ranges * 2 * (options.disk_us + delay_us)
 }
 
+/// The time that a scenario's own rate limit adds to a copy of the largest node. Each replica may
+/// have to send each record, and all may fall to one shard, which has only its share of the rate.
+pub(crate) fn throttled_copy_us(truth: &GroundTruth, options: &Options, places: usize) -> u64 {
+    /// About what a record takes in a listing and an answer, besides its values.
+    const RECORD_BYTES: usize = 200;
+    let bytes_per_s = options.log.extras.sync_bytes_per_s / u64::from(options.shards);
+    if bytes_per_s == 0 {
+        return 0;
+    }
+    let stored_bytes = |place: Place| {
+        let records = truth.ledger.current(place);
+        let values = records.flat_map(|record| &record.object.entries);
+        values.map(|entry| RECORD_BYTES + entry.payload.len()).sum::<usize>()
+    };
+    let bytes = (0..places).map(stored_bytes).max().unwrap_or(0) as u64;
+    bytes * u64::from(options.replicas) * 1_000_000 / bytes_per_s
+}
+
 /// How far a replica has applied the log of a partition.
 pub(super) fn position(hosts: &Hosts, place: Place, id: PartitionId) -> Option<Dot> {
     let bases = hosts[place].process.as_ref()?.ready_replica(id)?.1.bases();

@@ -9,7 +9,7 @@
 //! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
 //! while the replica catches up with the log, because its lock stands in for the missing values,
 //! and while a majority of either log needs a replica that must catch up before it can vote. A
-//! replica that catches up also gets the time that tiny comparison ranges take.
+//! replica that catches up also gets the time that tiny comparison ranges and a low rate limit take.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -21,7 +21,7 @@ use peerage_core::hash::PartitionId;
 use peerage_core::shard::{LockOwner, LockingIntent, ShardLocksExt};
 
 use super::GroundTruth;
-use super::catch_up::{comparison_us, position};
+use super::catch_up::{comparison_us, position, throttled_copy_us};
 use super::majority::{Topology, is_majority_of};
 use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
@@ -128,9 +128,10 @@ impl LockLifetimes {
             }
             let since_us = orphan.unhindered_us.min(orphan.servable_us + SLOW_LOG_US);
             let is_comparing = || {
+                let copy_us = comparison_us(truth, &env.options, &[place])
+                    + throttled_copy_us(truth, &env.options, hosts.len());
                 position(hosts, place, partition) < orphan.goal
-                    && now_us
-                        <= since_us + orphan.bound_us + comparison_us(truth, &env.options, &[place])
+                    && now_us <= since_us + orphan.bound_us + copy_us
             };
             if now_us > since_us + orphan.bound_us && !is_comparing() {
                 let (node, id, ms) =
