@@ -113,8 +113,9 @@ pub(crate) struct Partition {
     /// still exists.
     pub(crate) claimed: Option<Box<PartitionClock>>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
-    /// merged object did not know. Only another replica can say what that version replaced. A
-    /// comparison adds the keys on which its sources differ although no clock shows it.
+    /// merged object did not know. Only another replica can say what that version replaced. Also
+    /// the keys of which only this replica has removed a version, and those on which the sources of
+    /// a comparison differ although no clock shows it.
     pub(crate) unconfirmed: BTreeSet<Key>,
     /// The keys of `unconfirmed` that have gained a sibling, which the version without a context
     /// may once have replaced. Their repair mints an event, because a feed's cursor may already
@@ -391,9 +392,8 @@ impl Partition {
         if planted(Bug::ReplicaOverwrites) {
             merged.clone_from(&object);
         }
-        if self.has_lost_context(key.token) && held.dots().any(|dot| !object.ctx.covers(dot)) {
-            self.unconfirmed.insert(key.clone());
-            self.revived.extend((!missing(&merged, &held).is_empty()).then(|| key.clone()));
+        if self.state == State::Rebuilding {
+            self.note_unconfirmed(&key, &held, &object, &merged);
         }
         let is_revived = self.may(Duty::SpreadRemoval) && self.revived.remove(&key);
         if object.ctx.has_retry_markers() {
@@ -448,6 +448,17 @@ impl Partition {
         let cause = Cause::Write;
         let dots = dots.into();
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
+    }
+
+    /// Marks a key for a repair after the rebuild, if this replica knows more of it than the sender.
+    /// The event that would spread that knowledge may have been lost with the clock.
+    fn note_unconfirmed(&mut self, key: &Key, held: &Object, sent: &Object, merged: &Object) {
+        if held.dots().all(|dot| sent.ctx.covers(dot)) {
+            self.unconfirmed.extend((!missing(sent, merged).is_empty()).then(|| key.clone()));
+        } else if self.has_lost_context(key.token) {
+            self.unconfirmed.insert(key.clone());
+            self.revived.extend((!missing(merged, held).is_empty()).then(|| key.clone()));
+        }
     }
 
     /// What this replica knows of a key, for a merge with another replica's `object`.

@@ -75,6 +75,20 @@ fn a_delete_that_only_a_rebuilding_replica_knows_stays_and_becomes_an_event() {
 }
 
 #[test]
+fn a_sibling_that_only_a_rebuilding_replica_has_removed_is_repaired_afterwards() {
+    let dots = [1, 2].map(|tag| Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 });
+    let entry = |dot| Entry::register(dot, Hlc(1), Bytes::from_static(b"v"));
+    let both = Object { entries: dots.map(entry).into(), ctx: dots.into_iter().collect() };
+    let one = Object { entries: vec![entry(dots[0])], ..both.clone() };
+    let item = ReplicaItem::of_state(Key::plain("k"), both.clone());
+    let mut rebuilt = Partition { state: State::Rebuilding, ..ready(7) };
+    rebuilt.absorb(Some(both), item.clone(), false);
+    assert!(rebuilt.unconfirmed.is_empty());
+    rebuilt.absorb(Some(one), item.clone(), false);
+    assert!(rebuilt.unconfirmed.contains(&item.key));
+}
+
+#[test]
 fn a_sibling_that_returns_in_a_rebuild_becomes_an_event() {
     let [older, newer] = [1, 2].map(|tag| {
         let dot = Dot { actor: Actor::new(NodeTag(tag), 1), seq: 1 };
