@@ -45,9 +45,6 @@ pub(super) fn coordinate(
 ) -> Result<Admission, Fault> {
     let write = ConvergentWrite::of(&request.op).expect("the caller matched it");
     let (origin, place) = (admitted.origin, admitted.place);
-    if let Asked::Chunks(gathered) = asked {
-        return commit_with_chunks(cx, admitted, request, write, gathered);
-    }
     let is_new = admitted.done.is_none();
     if is_new && asked == Asked::Nothing && is_retry(request) {
         let id = request.request_id.expect("a retry has an id");
@@ -57,8 +54,12 @@ pub(super) fn coordinate(
             return Err(unsettled(id));
         }
     }
+    // This is checked at every step, because the id may be forgotten while the write waits.
     if let Some(id) = request.request_id.filter(|_| is_new) {
         old_ids::check(cx, place.partition, id)?;
+    }
+    if let Asked::Chunks(gathered) = asked {
+        return commit_with_chunks(cx, admitted, request, write, gathered);
     }
     if is_new
         && matches!(asked, Asked::Nothing | Asked::EarlierAttempts)
