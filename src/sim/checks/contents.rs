@@ -43,7 +43,9 @@ pub(crate) fn check_repair(world: &mut World) {
     world.env.books.check("C2 C3");
     world.truth.tampered = Some((place, key.clone()));
     world.with(place, |process, _, out| process.tamper(record, PAUSE_MS, out));
-    let limit_us = REPAIR_US + liveness::comparison_us(world, &places);
+    // Unlike a key comparison, the content check takes one partition after another.
+    let partitions = u64::from(world.env.options.partitions);
+    let limit_us = REPAIR_US + partitions * liveness::comparison_us(world, &places);
     let has_failed = |world: &World| !world.truth.history.violations().is_empty();
     world.wait_long(limit_us, |world| world.truth.tampered.is_none() || has_failed(world));
     for place in 0..world.hosts.len() {
