@@ -20,9 +20,7 @@ use super::workload::key_of_write;
 use super::{Answer, Kind, Prepared, quoted};
 use crate::machines::clock::UNIX_MS_START;
 use crate::machines::{Env, Hosts};
-use crate::oracle::late_replies::{
-    IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, probe, watch_read,
-};
+use crate::oracle::late_replies::{IS_AVAILABLE, LATE, MAJORITY_IS_LIVE, SITE_IS_LIVE, watch_read};
 use crate::oracle::{Claim, Fate, GroundTruth, WriteId};
 use crate::scenario::Request;
 use crate::scenario::hardware::SLOW_DISK_US;
@@ -286,7 +284,7 @@ pub(crate) fn retry_if_delayed(
     }
     let request = match kind {
         Kind::Read { key, siblings, .. } => Request::Get { key: key.clone(), siblings: *siblings },
-        Kind::Write { key, .. } => probe(truth, key.clone()),
+        Kind::Write { key, .. } => truth.retries.another_probe(key.clone()),
         Kind::Bulk { .. }
         | Kind::Query(_)
         | Kind::Outcome { .. }

@@ -31,9 +31,17 @@ pub(crate) struct CheckerRetries {
     pub(crate) requests: Vec<Request>,
     /// When the read of each key was last seen to wait for a catch-up.
     held_us: BTreeMap<Key, u64>,
+    repeated_probes: u64,
 }
 
 impl CheckerRetries {
+    /// A write in place of one that was late. The oracles tell writes apart by their values.
+    pub(crate) fn another_probe(&mut self, key: Key) -> Request {
+        self.repeated_probes += 1;
+        let value = format!("{} again {}", key.bytes.escape_ascii(), self.repeated_probes).into();
+        Request::Set { key, value, context: Context::Absent, ttl_us: 0 }
+    }
+
     /// Whether a catch-up has held a read so recently that its log may not have decided yet.
     pub(crate) fn was_just_held(&self, key: &Key, now_us: u64) -> bool {
         self.held_us.get(key).is_some_and(|&at_us| now_us <= at_us + DECISION_US)
