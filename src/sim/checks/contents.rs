@@ -7,7 +7,7 @@
 use peerage_core::api::Capability;
 use peerage_core::causality::{Dots, Entry};
 use peerage_core::cluster::LayoutExt;
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
 use peerage_core::shard::Record;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -31,6 +31,8 @@ pub(crate) fn check_repair(world: &mut World) {
         return;
     }
     let Some((mut record, places)) = draw_record(world) else { return };
+    // The event of a recent purge would carry the wrong copy to the other replicas.
+    world.wait(|world| have_equal_clocks(world, &places, record.partition));
     let mut rng = world.env.rng_now(Family::Damage, 0, 8);
     let place = *places.choose(&mut rng).expect("a key has replicas");
     let (key, right) = (record.key.clone(), record.object.entries.clone());
@@ -76,6 +78,12 @@ fn draw_record(world: &World) -> Option<(Record, Vec<Place>)> {
     let record = Record { dots: Dots::new(), removed: Dots::new(), stamp: None, ..drawn.clone() };
     (places.len() > 1 && all_hold(world, &places, &drawn.key, &drawn.object.entries))
         .then_some((record, places))
+}
+
+fn have_equal_clocks(world: &World, places: &[Place], partition: PartitionId) -> bool {
+    let clock =
+        |place: Place| Some(world.hosts[place].process.as_ref()?.ready_replica(partition)?.1);
+    places.iter().all(|&place| clock(place) == clock(places[0]))
 }
 
 fn all_hold(world: &World, places: &[Place], key: &Key, entries: &[Entry]) -> bool {
