@@ -107,6 +107,11 @@ pub trait Table {
         false
     }
 
+    /// The corrupt records at a token that [`Table::count`] includes for a bucket.
+    fn count_corrupt(&self, _token: Token, _bucket: BucketId) -> u64 {
+        0
+    }
+
     /// Tokens whose records were found corrupt since the last call, or at startup.
     fn take_damaged(&mut self) -> Vec<Token>;
 

@@ -497,6 +497,22 @@ fn the_repair_of_a_corrupt_record_is_repeated_after_its_messages_were_lost() {
     assert!(!world.table(1, &keys[0]).is_corrupt(&keys[0]));
 }
 
+#[test]
+fn a_corrupt_record_whose_key_no_other_replica_has_is_not_counted() {
+    let key = Key::plain("k");
+    let mut world = World::new(7, 3, 1, 3, 1, CALM);
+    world.call(0, put(&key, "v", WriteContext::Known));
+    world.run();
+    world.table(0, &key).damage(&key);
+    world.table(1, &key).lose(&key);
+    world.table(2, &key).lose(&key);
+    world.restart(0);
+    world.run();
+    assert!(world.table(0, &key).is_corrupt(&key));
+    let count = Request::new(Op::Count { bucket: key.bucket });
+    assert_eq!(world.call(0, Request { level: Consistency::All, ..count }), Reply::Count(0));
+}
+
 /// Two of three replicas lost data; neither may wait for the other to finish rebuilding.
 #[test]
 fn two_replicas_that_lost_data_rebuild_from_the_third() {

@@ -967,6 +967,11 @@ impl Table for Store {
         tokens.any(|&token| self.index.find(token).iter().any(|it| it.is_lost()))
     }
 
+    fn count_corrupt(&self, token: Token, bucket: BucketId) -> u64 {
+        let corrupt = self.index.find(token).iter().filter(|it| it.is_corrupt() && it.is_live());
+        to_u64(corrupt.filter(|it| self.index.key_bucket(**it) == Some(bucket)).count())
+    }
+
     fn take_damaged(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.damaged)
     }

@@ -113,7 +113,10 @@ fn a_corrupt_value_makes_its_holders_unknown_until_they_are_written_again() {
         assert!(holders.iter().all(|record| node.get(&record.key) == Lookup::Unknown));
         let damaged = node.stores[0].take_damaged();
         assert!(holders.iter().all(|record| damaged.contains(&record.key.token)));
+        let corrupt = |node: &Node| node.stores[0].count_corrupt(write.key.token, write.key.bucket);
+        assert_eq!(corrupt(&node), 1);
         put(&mut node, write.clone());
+        assert_eq!(corrupt(&node), 0);
         assert_holds(&mut node.restart(), &write);
     }
 }

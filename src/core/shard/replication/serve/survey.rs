@@ -63,8 +63,12 @@ fn cutoff(cx: &Context<'_>, owned: &Partition, time: Hlc) -> Cutoff {
     Cutoff { events, time, newest: Cutoff::marked(newest, true), has_unknown_vote }
 }
 
-/// This replica's number of keys, without those that are known to have expired.
+/// This replica's number of keys, without those that are known to have expired. Like a scan, it
+/// leaves out corrupt records of which no other replica has a key, since no repair removes those.
 pub(crate) fn live_keys(cx: &Context<'_>, partition: PartitionId, bucket: BucketId) -> u64 {
     let expired = cx.partitions.expiring.expired.count(partition, bucket);
-    cx.table.count(partition, bucket).saturating_sub(expired)
+    let (first, last) = partition.tokens(cx.view.layout().map_or(1, |layout| layout.partitions));
+    let unclaimed = cx.partitions.unclaimed.range(first..=last);
+    let corrupt: u64 = unclaimed.map(|&token| cx.table.count_corrupt(token, bucket)).sum();
+    cx.table.count(partition, bucket).saturating_sub(expired + corrupt)
 }

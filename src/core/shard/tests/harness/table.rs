@@ -326,6 +326,13 @@ impl Table for MemoryTable {
         })
     }
 
+    fn count_corrupt(&self, token: Token, bucket: BucketId) -> u64 {
+        let is_counted = |key: &&Key| {
+            (key.token, key.bucket) == (token, bucket) && !self.holds(key).entries.is_empty()
+        };
+        u64::try_from(self.damaged.iter().filter(is_counted).count()).expect("a count fits 64 bits")
+    }
+
     fn take_damaged(&mut self) -> Vec<Token> {
         std::mem::take(&mut self.found)
     }
