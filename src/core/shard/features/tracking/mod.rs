@@ -34,7 +34,7 @@ use crate::redis::tracking::{Interest, Invalidation};
 use crate::shard::calls::Context;
 use crate::shard::protocol::tracking::{Body, TrackingMessage};
 use crate::shard::protocol::{Origin, Seq};
-use crate::time::Mono;
+use crate::time::{ClockCheck, Mono};
 use listener::Listener;
 use reporter::Reporter;
 
@@ -86,6 +86,8 @@ impl Tracking {
         }
         let sender = (from, from_shard, generation);
         match body {
+            // The lease then times out, and its listener invalidates everything.
+            Body::Update(_) if hides_expiries(cx) => {}
             Body::Update(update) => self.reporter.on_update(cx, sender, number, update),
             Body::Report(report) => self.listener.on_report(cx, sender, number, report),
             Body::End => self.reporter.end(cx, sender),
@@ -117,6 +119,11 @@ impl Tracking {
     pub(crate) fn take_invalidations(&mut self) -> BTreeMap<Subscriber, Invalidation> {
         mem::take(&mut self.listener.readers.invalidations)
     }
+}
+
+/// Whether values may have expired unreported, because the node waits for the others' clocks.
+fn hides_expiries(cx: &Context<'_>) -> bool {
+    cx.clocks.check == ClockCheck::Pending && cx.partitions.expiring.is_overdue(cx.now.unix_ms)
 }
 
 /// The other side of a lease: its node and shard, and the listener's generation.

@@ -140,6 +140,11 @@ impl ExpirySchedule {
         self.due.earliest().map(|at_ms| if at_ms < planned_ms { next.min(recheck) } else { next })
     }
 
+    /// Whether some token should have been examined by this time.
+    pub(crate) fn is_overdue(&self, unix_ms: u64) -> bool {
+        self.due.earliest().is_some_and(|at_ms| at_ms <= unix_ms)
+    }
+
     /// Leaves all tokens due, and checks again at `until` or after [`Self::resume`].
     pub(crate) fn pause(&mut self, until: Mono) {
         (self.planned.0, self.next_check, self.is_paused) = (0, Some(until), true);
