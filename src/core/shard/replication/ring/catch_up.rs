@@ -105,7 +105,11 @@ impl CatchUp {
             self.is_current = false;
             self.heard.clear();
         }
-        self.goals.retain(|node, (goal, _)| peers.contains(node) && clock.log_position() < *goal);
+        self.goals.retain(|_, (goal, _)| clock.log_position() < *goal);
+        // A peer that is ahead does not vouch for this replica by becoming unreachable.
+        for (node, _) in self.goals.extract_if(.., |node, _| !peers.contains(node)) {
+            self.heard.remove(&node);
+        }
     }
 }
 
@@ -199,5 +203,21 @@ impl Ring {
                 state.ask(cx, of_node);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causality::Actor;
+
+    #[test]
+    fn a_peer_that_is_ahead_and_unreachable_must_be_heard_again() {
+        let (ahead, level) = (NodeId([1; 16]), NodeId([2; 16]));
+        let goal = (Dot { actor: Actor(1), seq: 5 }, Mono(0));
+        let (heard, goals) = ([ahead, level].into(), [(ahead, goal)].into());
+        let mut log = CatchUp { heard, goals, ..CatchUp::default() };
+        log.advance(&PartitionClock::new(), &[], Mono(1));
+        assert_eq!((log.heard, log.goals.len()), ([level].into(), 0));
     }
 }
