@@ -366,6 +366,15 @@ impl Replica {
             && env.cx.may(Duty::JudgeExpiry)
     }
 
+    /// Whether another replica would be a better leader. After a joint ballot, one that is cut off
+    /// from the new replica set could win its promises, but would decide nothing.
+    fn is_unsuitable(&self, env: &Env<'_, '_>) -> bool {
+        let reaches = |node| node == env.me || env.cx.view.reaches(node);
+        env.unfit().is_some()
+            || self.highest.epoch == env.quorums.joint_epoch()
+                && !env.quorums.is_target_majority(reaches)
+    }
+
     /// Leaves the lead to other replicas for a while.
     pub(super) fn back_off(&mut self, now: Mono) {
         self.backoff_until = now.plus_ms(BACK_OFF_MS);
@@ -557,7 +566,7 @@ impl Replica {
             }
             let is_candidate =
                 |node| node != env.me && env.cx.view.reaches(node) && !avoid.contains(&node);
-            let declines = env.unfit().is_some() && env.quorums.count(is_candidate) > 0;
+            let declines = self.is_unsuitable(env) && env.quorums.count(is_candidate) > 0;
             let is_possible = waiter.job.task == Task::Barrier || env.reaches_majority();
             if self.may_lead(env) && is_possible && !declines {
                 *leader = Some(Box::new(Leader::new(env, self)));
@@ -674,7 +683,7 @@ impl Replica {
         let silent_ms = now.ms_since(since.max(self.election.heard()));
         if silent_ms >= DOUBT_SILENCE_MS + 2 * distance_ms
             && self.may_lead(env)
-            && env.unfit().is_none()
+            && !self.is_unsuitable(env)
         {
             sometimes!("a replica took over a log to settle its vote");
             return Some(Box::new(Leader::new(env, self)));
