@@ -102,11 +102,9 @@ pub(super) fn is_blind(command: &Command, previous: bool) -> bool {
 
 /// Whether a command replaces strings, and neither it nor its reply depends on what they held.
 fn is_blind_set(command: &Command, previous: bool) -> bool {
-    match command {
-        Command::Set { expiry, .. } => *expiry != Expiry::Kept && is_blind(command, previous),
-        Command::SetMany { .. } => !previous,
-        _ => false,
-    }
+    matches!(command, Command::Set { .. } | Command::SetMany { .. })
+        && !matches!(command, Command::Set { expiry: Expiry::Kept, .. })
+        && is_blind(command, previous)
 }
 
 /// The refusal of a read whose answer would be too long.
