@@ -9,7 +9,7 @@
 //! or a fault that the nodes cannot see. The time that V2 allows for that is then added. So it is
 //! while the replica catches up with the log, because its lock stands in for the missing values,
 //! and while a majority of either log needs a replica that must catch up before it can vote. A
-//! replica that catches up also gets the time that tiny comparison ranges and a low rate limit take.
+//! replica that catches up also gets the time of tiny comparison ranges and a low rate limit.
 
 use std::collections::BTreeMap;
 use std::mem;

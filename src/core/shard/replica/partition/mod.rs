@@ -450,7 +450,7 @@ impl Partition {
         Some(Record { key, partition: self.id, object, dots, removed, stamp, cause })
     }
 
-    /// Marks a key for a repair after the rebuild, if this replica knows more of it than the sender.
+    /// Marks a key for a repair after the rebuild, if this replica knows more than the sender.
     /// The event that would spread that knowledge may have been lost with the clock.
     fn note_unconfirmed(&mut self, key: &Key, held: &Object, sent: &Object, merged: &Object) {
         if held.dots().all(|dot| sent.ctx.covers(dot)) {
