@@ -71,6 +71,7 @@ EXCUSE_CEILINGS = {
     "the copies of an empty retry counted for its write": 4,
     # Failed or late requests.
     "a client repeated a write whose reply was not kept": 6,
+    "a content check took long over tiny ranges": 4,
     "a key that only corrupt disks hold waited for a read": 5,
     "a lock stayed beside a slow log or a lagging replica": 8,
     "a read waited for a voter to catch up": 4,

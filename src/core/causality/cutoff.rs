@@ -5,7 +5,7 @@
 //! * A change of expiry keeps the timestamp of its value, and has a request fingerprint.
 //! * Where the log is ordered with plain writes, it keeps the timestamp that it read or backdates.
 //! * Elsewhere the log gives an odd timestamp to a plain SET, and an even one to any other write.
-//!   That includes `SET XX` and `GETSET`, whose client has seen that the old value was still there.
+//!   `SET XX` and `GETSET` are not plain: their client has seen that the old value was still there.
 //!
 //! Whatever is uncertain counts as old, so a wrong clock cannot make old data outlast a flush.
 

@@ -245,8 +245,8 @@ pub(crate) fn asks_for_previous(id: WriteId) -> &'static str {
     if id.0.is_multiple_of(4) { ",\"previous\":true" } else { "" }
 }
 
-/// Excuses an unknown outcome on one side of a split, if most clocks were once later than now. A
-/// log then took that time for the present, and a side may have too few clocks to correct it.
+/// Excuses an unknown outcome on one side of a split, if at least half of the clocks were far
+/// ahead. A log then took their time for the present, and a side may be too small to correct that.
 pub(crate) fn is_behind_fast_clocks(
     io: &mut Io<'_>,
     invariant: &str,

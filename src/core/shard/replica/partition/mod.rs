@@ -113,9 +113,9 @@ pub(crate) struct Partition {
     /// still exists.
     pub(crate) claimed: Option<Box<PartitionClock>>,
     /// While rebuilding: keys with a version that has lost its context and that the sender of a
-    /// merged object did not know. Only another replica can say what that version replaced. Also
-    /// the keys of which only this replica has removed a version, and those on which the sources of
-    /// a comparison differ although no clock shows it.
+    /// merged object did not know. Only another replica can say what that version replaced. The
+    /// set also has the keys of which only this replica has removed a version, and those on which
+    /// the sources of a comparison differ although no clock shows it.
     pub(crate) unconfirmed: BTreeSet<Key>,
     /// The keys of `unconfirmed` that have gained a sibling, which the version without a context
     /// may once have replaced. Their repair mints an event, because a feed's cursor may already
