@@ -237,16 +237,14 @@ impl Clocks {
     fn update_check(&mut self, cx: &Context, origins: &[i64]) {
         let (members, own) = (cx.member_count(), cx.now.origin_ms());
         let majority = members / 2 + 1;
-        let agreeing =
-            origins.iter().filter(|origin| origin.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count();
         // With two members neither can be suspect, but purges must wait for the peer's clock.
         let is_alone = self.peers.values().all(|peer| peer.reading.is_none());
         let may_be_judged = (members > majority || is_alone)
             && cx.supports(Capability::ClockChecks)
-            && agreeing + 1 < majority
+            && agreeing(origins, own) < majority
             && cx.now.mono.ms_since(self.started) < READING_MS_MAX;
         let unjudged = if may_be_judged { ClockCheck::Pending } else { ClockCheck::Unjudged };
-        let check = trusted_range(origins, majority).unwrap_or(unjudged);
+        let check = verdict(origins, own, members).unwrap_or(unjudged);
         let is_same = match (self.check, check) {
             (ClockCheck::Between(old_low, old_high), ClockCheck::Between(low, high)) => {
                 old_low.abs_diff(low).max(old_high.abs_diff(high)) <= CHANGE_MS_MIN
@@ -306,16 +304,34 @@ impl Clocks {
     }
 }
 
+/// The clocks that agree with the local one, which is among them.
+fn agreeing(origins: &[i64], own: i64) -> usize {
+    1 + origins.iter().filter(|origin| origin.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count()
+}
+
+/// What a majority says of the local clock. If the others are too few to contradict it, they may
+/// still confirm it by being a majority with it.
+fn verdict(origins: &[i64], own: i64, members: usize) -> Option<ClockCheck> {
+    let majority = members / 2 + 1;
+    let is_confirmed = members > majority && agreeing(origins, own) >= majority;
+    trusted_range(origins, majority).or(is_confirmed.then(|| between(own, own)))
+}
+
 /// The origins that no agreeing majority contradicts; `None` if there is no such majority.
 /// `origins` are those of the other members, sorted.
 fn trusted_range(origins: &[i64], majority: usize) -> Option<ClockCheck> {
     let groups = origins.windows(majority).map(|group| (group[0], group[majority - 1]));
     let agreeing = groups.filter(|(first, last)| first.abs_diff(*last) <= CLOCK_SKEW_MS_MAX);
     let (low, high) = agreeing.reduce(|one, other| (one.0.max(other.0), one.1.min(other.1)))?;
-    Some(ClockCheck::Between(
+    Some(between(low, high))
+}
+
+/// Trusts the clocks that are near a range of origins.
+fn between(low: i64, high: i64) -> ClockCheck {
+    ClockCheck::Between(
         low.saturating_sub_unsigned(CLOCK_SKEW_MS_MAX),
         high.saturating_add_unsigned(CLOCK_SKEW_MS_MAX),
-    ))
+    )
 }
 
 /// An offset in words, such as "90 s ahead of".
@@ -351,11 +367,24 @@ mod tests {
                 let mut others: Vec<i64> = (0..answers).map(pick).collect();
                 others.order_by(Ord::cmp);
                 let majority = members / 2 + 1;
-                let check = trusted_range(&others, majority).unwrap_or_default();
+                let check = verdict(&others, OWN, members).unwrap_or_default();
                 let expected = is_contradicted(OWN, &others, majority);
                 assert_eq!(check.is_suspect(now), expected, "{members}: {others:?}");
             }
         }
+    }
+
+    #[test]
+    fn two_members_of_three_confirm_each_other() {
+        let now = Now { mono: Mono(0), unix_ms: 1_000_000 };
+        let confirms = |others: &[i64], members| {
+            verdict(others, now.origin_ms(), members).is_some_and(|check| check.confirms(now))
+        };
+        assert!(confirms(&[1_000_900], 3));
+        assert!(confirms(&[1_000_900, 9_000_000], 3));
+        assert!(!confirms(&[9_000_000], 3));
+        assert!(!confirms(&[1_000_900], 4));
+        assert!(!confirms(&[], 1));
     }
 
     #[test]

@@ -15,8 +15,8 @@
 //! A leader with a fast clock may record that ids of the far future were dropped. A later leader
 //! whose clock a majority confirms moves that time back to the present.
 //!
-//! A cluster of one or two nodes has no such majority of other members, so there writes with a
-//! time-ordered id are unknown until that time has passed.
+//! No clock is confirmed in a cluster of one or two nodes, so there writes with a time-ordered id
+//! are unknown until that time has passed.
 //!
 //! Old results are deleted only when the partition is next written. Until then the result of a
 //! `GETDEL` or `GETSET` still contains the old value.
