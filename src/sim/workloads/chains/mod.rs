@@ -97,8 +97,8 @@ impl ChainWriters {
             if deletes { format!("KV.DEL {KEY}") } else { format!("KV.PUT {KEY} {number}") };
         let mut lines = vec![format!("{command} LEVEL {level}{option}")];
         let repeats = self.random.random_ratio(1, 4);
+        self.history.weak.extend((level != "quorum").then_some(number));
         if repeats {
-            self.history.weak_retries.extend((level != "quorum").then_some(number));
             let serial = (number as u128) << 8 | (self.connections.start + index) as u128;
             let id = RequestId::of_time(UNIX_MS_START + began_us / 1_000, serial);
             lines.insert(0, format!("KV.ID {id}"));

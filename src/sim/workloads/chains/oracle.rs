@@ -26,8 +26,8 @@ pub(super) struct History {
     doubled: BTreeSet<usize>,
     /// The writes that were made in a healthy cluster, as their predecessors were.
     calm: BTreeSet<usize>,
-    /// The writes that were sent twice below `quorum`.
-    pub(super) weak_retries: BTreeSet<usize>,
+    /// The writes below `quorum`. A client or a coordinator may retry any of them.
+    pub(super) weak: BTreeSet<usize>,
     /// Those of them that a leader stored without room for a retry marker.
     unmarked: BTreeSet<usize>,
     /// What went wrong with each value at a leader.
@@ -72,7 +72,7 @@ impl History {
         let is_crowded = record.object.ctx.retry_markers().count() >= Bound::RetryMarkers.count();
         for &(dot, value) in &held {
             let is_new = is_led && record.dots.contains(&dot);
-            if is_new && is_crowded && self.weak_retries.contains(&value) {
+            if is_new && is_crowded && self.weak.contains(&value) {
                 self.unmarked.insert(value);
             }
             if let Some(old) = self.writes[value].predecessor.filter(|&old| holds(old)) {
