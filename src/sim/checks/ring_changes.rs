@@ -1,7 +1,7 @@
 //! A part of invariant V1: every ring change finishes on a healed cluster.
 
 use super::liveness;
-use crate::machines::Process;
+use crate::machines::{Host, Process};
 use crate::oracle::catch_up::throttled_copy_us;
 use crate::scenario::Place;
 use crate::scenario::faults::RingStep;
@@ -35,6 +35,7 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
             world.on_ring_step(world.truth.sites.places(site)[0], RingStep::RemoveSite);
         }
         if world.wait_long(OPERATOR_US, is_settled) {
+            decide_open_ballot(world);
             world.run_until(world.env.now_us + UNDECIDED_US);
         }
         let is_settled = is_settled(world);
@@ -60,6 +61,15 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
             let layout = world.truth.ring.newest.as_ref();
             world.command(layout.and_then(|it| operator::advice(&world.env, &world.hosts, it)));
         }
+    }
+}
+
+/// The vote for a command whose proposer has crashed waits for the next change of the layout. The
+/// operator makes a harmless one, so that no member is removed during the later checks.
+fn decide_open_ballot(world: &mut World) {
+    let is_open = |host: &Host| host.process.as_ref().is_some_and(Process::has_open_ballot);
+    if let Some(place) = world.hosts.iter().position(is_open) {
+        world.create_bucket(place, format!("after{}", world.env.now_us), None);
     }
 }
 

@@ -437,6 +437,11 @@ impl Process {
         self.running.as_ref().is_some_and(|running| running.cluster.has_commands())
     }
 
+    /// Whether this node has taken part in a ballot for a layout that it does not know yet.
+    pub(crate) fn has_open_ballot(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.cluster.promised().1.round > 0)
+    }
+
     pub(crate) fn ring_status(&self) -> Option<cluster::ring::Status> {
         self.running.as_ref()?.cluster.ring_status()
     }
