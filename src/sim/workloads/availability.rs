@@ -44,8 +44,9 @@ const LOSSY_BOUND_US: u64 = 12_000_000;
 const FLAWLESS: &str = "V5 one sick replica fails nothing";
 /// Time for a failure to be detected.
 const NOTICE_US: u64 = 3_000_000;
-/// No node relays requests, and one secondary must not unseat a primary that serves the others.
 const UNINFORMED: Reason = Reason::delay("a majority was cut off before a ring change ended");
+const UNRECONCILED: Reason = Reason::delay("a survivor failed before a forced removal ended");
+/// No node relays requests, and one secondary must not unseat a primary that serves the others.
 const NO_PRIMARY: Reason = Reason::delay("a secondary was cut off from a working primary");
 /// Keys that the probers use, enough to reach most partitions.
 const KEYS: u32 = 16;
@@ -224,6 +225,20 @@ impl Probe {
             .then(|| Cause::new("partition or clog", health.topology_since_us..=io.env.now_us))
     }
 
+    /// The fault that has taken a survivor of a forced removal away from the others. It may have
+    /// decided entries with the removed replicas alone, so a new leader needs its promise.
+    fn missing_survivor(&self, io: &Io<'_>) -> Option<Cause> {
+        let (layout, id) = (io.truth.ring.newest.as_ref()?, io.truth.partition(&self.key));
+        let (survivors, majority) = (layout.replica_set(id), self.majority(io)?);
+        let missing = survivors.iter().filter(|node| !majority.contains(node)).count();
+        let (_, before) = io.truth.ring.by_epoch.iter().rfind(|(_, it)| !it.is_reconciling())?;
+        let former = before.table.iter().map(|replicas| replicas.len()).max()?;
+        let could_decide = former.saturating_sub(survivors.len()) + missing > former / 2;
+        (layout.is_reconciling() && could_decide).then(|| {
+            Cause::new("a forced removal", io.truth.health.topology_since_us..=io.env.now_us)
+        })
+    }
+
     fn report(&self, io: &mut Io<'_>) {
         let cause = self.cut_from_primary(io);
         if io.env.books.excuse(NO_PRIMARY, &self.key, cause) {
@@ -231,6 +246,10 @@ impl Probe {
         }
         let cause = self.cut_from_newest_layout(io);
         if io.env.books.excuse(UNINFORMED, &self.key, cause) {
+            return;
+        }
+        let cause = self.missing_survivor(io);
+        if io.env.books.excuse(UNRECONCILED, &self.key, cause) {
             return;
         }
         let Self { key, via, last_error, .. } = self;
