@@ -23,7 +23,7 @@ pub(crate) struct Conversion {
 /// In every stage but the last, coordinators refuse the requests of clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// The writes that have begun finish, batches and hints too.
+    /// The requests that have begun finish, batches and hints too.
     Draining,
     /// The bucket is closed, and its keys are copied to their new tokens.
     Copying,

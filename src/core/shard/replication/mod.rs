@@ -25,6 +25,8 @@ pub(crate) use content_check::ContentCheck;
 pub(crate) use convergent::chunks::sweeper::Sweeper;
 pub(crate) use hints::Hints;
 pub(crate) use ownership::Ownership;
+pub(crate) use read::ReadOp;
 pub(crate) use read::confirm::SharedReads;
+pub(crate) use read::count::CountOp;
 pub(crate) use read::scan::ScanOp;
 pub(crate) use serve::range_read::{Pages, full_page};

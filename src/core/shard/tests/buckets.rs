@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::harness::world::{Faults, World, get, put};
 use crate::api::convergent::chunks::{MemberRead, Wanted};
+use crate::api::conversion::{Conversion, Stage};
 use crate::api::{
     BucketChange, Command, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request,
     RequestId, Scan, WriteContext,
@@ -204,5 +205,30 @@ fn a_node_that_missed_an_upgrade_does_not_ask_readers_for_one() {
     ] {
         let reply = world.call(0, Request::new(Op::Conditional(Box::new(command))));
         assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{reply:?}");
+    }
+}
+
+/// Such a read could outlast the conversion, and then find its key deleted from the old place.
+#[test]
+fn a_conversion_waits_for_the_reads_in_its_bucket() {
+    let bucket = BucketId::default();
+    let scan = Scan {
+        bucket,
+        cursor: Token(0),
+        limit: 10,
+        prefix: Bytes::new(),
+        pattern: Bytes::new(),
+        values: false,
+    };
+    for op in [get(&Key::plain("k")).op, Op::Scan(scan), Op::Count { bucket }] {
+        let mut world = World::new(1, 3, 1, 3, 8, CALM);
+        world.run_until(world.now.mono.plus_ms(2_000));
+        world.ask(1, 0, Request { level: Consistency::All, ..Request::new(op) });
+        let draining = Conversion { stage: Stage::Draining, ..Conversion::default() };
+        Arc::make_mut(&mut world.layout).extension.conversions.insert(bucket, draining);
+        world.publish();
+        assert!(world.census(1, bucket).has_writes);
+        world.run_until(world.now.mono.plus_ms(5));
+        assert!(!world.census(1, bucket).has_writes);
     }
 }

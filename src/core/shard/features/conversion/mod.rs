@@ -3,9 +3,9 @@
 //! The layout holds the [`Stage`]. The first reachable member works through it (`driver.rs`) with
 //! scans and log writes at the level `all` (`tasks.rs`). This file keeps everything else out.
 //!
-//! Invariants: a stage begins its work only when every shard has its layout and no earlier write is
-//! under way. Nothing is deleted before all keys are copied. So the keys that a stage reads never
-//! change, and any node may repeat any part of it, also while another node does.
+//! Invariants: a stage begins its work only when every shard has its layout and no earlier request
+//! is under way. Nothing is deleted before all keys are copied. So the keys that a stage reads
+//! never change, and any node may repeat any part of it, also while another node does.
 
 mod driver;
 mod tasks;
@@ -18,7 +18,7 @@ use crate::shard::calls::Context;
 use crate::shard::replica::{Condition, Duty, Lookup, Table};
 use crate::shard::replication::batch::log_recovery::LogRecoveryOp;
 use crate::shard::replication::batch::logged::LoggedBatchOp;
-use crate::shard::replication::{BatchLog, BatchLogs, Hints};
+use crate::shard::replication::{BatchLog, BatchLogs, CountOp, Hints, ReadOp, ScanOp};
 use crate::shard::view::ShardView;
 pub(crate) use driver::on_view;
 
@@ -31,8 +31,8 @@ pub(crate) fn check_begin(view: &ShardView, definition: &Definition) -> Result<(
     })
 }
 
-/// During a conversion, a census also waits for batch logs and hints, and its last number says
-/// whether the shard is full.
+/// During a conversion, a census also waits for reads, batch logs and hints, and its last number
+/// says whether the shard is full.
 pub(crate) fn amend_census(
     cx: &mut Context<'_>,
     logs: &BatchLogs,
@@ -50,11 +50,20 @@ pub(crate) fn amend_census(
     *writes += i64::from(
         conversion.stage == Stage::Draining
             && (is_starting
+                || is_read(cx, bucket)
                 || cx.operations.iter::<LogRecoveryOp>().next().is_some()
                 || cx.operations.iter::<LoggedBatchOp>().any(|batch| batch.writes_to(bucket))
                 || hints.held().any(|(_, held)| held.hints > 0)
                 || logs.keys().any(|log| may_write_to(cx.table, log, bucket))),
     );
+}
+
+/// Whether a read of a bucket is under way. It would look for its keys where they no longer are.
+fn is_read(cx: &Context<'_>, bucket: BucketId) -> bool {
+    let mut buckets = (cx.operations.iter().map(ReadOp::bucket))
+        .chain(cx.operations.iter().map(ScanOp::bucket))
+        .chain(cx.operations.iter().map(CountOp::bucket));
+    buckets.any(|read| read == bucket)
 }
 
 fn may_write_to(table: &mut dyn Table, log: &Key, bucket: BucketId) -> bool {

@@ -133,6 +133,10 @@ impl Operation for CountOp {
 }
 
 impl CountOp {
+    pub(crate) fn bucket(&self) -> BucketId {
+        self.bucket
+    }
+
     /// Starts a COUNT request.
     pub(crate) fn begin(
         cx: &mut Context<'_>,

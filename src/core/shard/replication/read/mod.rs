@@ -32,7 +32,7 @@ use crate::api::deadline::Deadline;
 use crate::api::shown::shown_at;
 use crate::api::{Capability, Fault, Read, Reply, Request, RequestId, Variation};
 use crate::causality::{NodeId, Object, PartitionClock, VersionVector, encode_context, reconcile};
-use crate::hash::{Key, PartitionId};
+use crate::hash::{BucketId, Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::calls::collector::CallState::Answered;
@@ -244,6 +244,10 @@ impl Operation for ReadOp {
 }
 
 impl ReadOp {
+    pub(crate) fn bucket(&self) -> BucketId {
+        self.key.bucket
+    }
+
     /// Asks the first replicas, and waits for them.
     fn ask_first(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
         let mut operation = self.advance(cx)?;

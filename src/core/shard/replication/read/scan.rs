@@ -27,7 +27,7 @@ use crate::api::deadline::Deadline;
 use crate::api::shown::shown;
 use crate::api::{Conflicts, Fault, Op, Page, Read, Reply, Request, Scan, Variation};
 use crate::causality::{Entry, Object, VersionVector, reconcile};
-use crate::hash::{Key, Token};
+use crate::hash::{BucketId, Key, Token};
 use crate::limits::{
     PAGE_BYTES_MAX, PAGE_KEYS_MAX, PARTITIONS_MAX, READ_TIMEOUT_MS, SCAN_TIMEOUT_MS,
 };
@@ -167,6 +167,10 @@ impl Operation for ScanOp {
 }
 
 impl ScanOp {
+    pub(crate) fn bucket(&self) -> BucketId {
+        self.scan.bucket
+    }
+
     /// Starts a SCAN, KEYS or CONFLICTS page.
     pub(crate) fn begin(
         cx: &mut Context<'_>,

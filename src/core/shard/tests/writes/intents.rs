@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::api::transaction::{Broadcast, Notice, Scope, Statement};
+use crate::api::transaction::Statement;
 use crate::api::{
     BatchKind, Command, Consistency, Expiry, Item, Op, Outcome, Reply, Request, SnapshotAction,
     SnapshotRequest, WriteContext,
@@ -15,9 +15,7 @@ use crate::hash::{BucketId, Key, PartitionId};
 use crate::limits::{EXPIRED_KEPT_MS, PREPARE_MS_MAX};
 use crate::redis::transaction::Builder;
 use crate::redis::{Arguments, commands};
-use crate::shard::features::admin::census::Census;
-use crate::shard::protocol::{CallId, Input, Message, Output, ShardId};
-use crate::shard::tests::harness::world::{Faults, World, delete, get, node_id, put};
+use crate::shard::tests::harness::world::{Faults, World, delete, get, put};
 use crate::shard::{Ledger, Ticket};
 
 const PARTITIONS: u16 = 8;
@@ -358,25 +356,7 @@ fn eviction_takes_a_locked_key_only_after_its_transaction() {
 /// Each stage of a conversion begins only after a census without writes.
 #[test]
 fn a_conversion_waits_for_the_intents_in_its_bucket() {
-    let mut call = CallId(0);
-    let mut has_writes = |world: &mut World, bucket| {
-        call.0 += 1;
-        let notices = vec![Notice::Census { bucket, epoch: world.layout.epoch }];
-        let command = Command::Broadcast(Broadcast { scope: Scope::Shard, notices });
-        let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
-        let message = Message::Broadcast { call, shard: ShardId(0), request };
-        let (unit, mut out) = (&mut world.nodes[4].units[0], Output::default());
-        let input = Input::Peer { from: node_id(5), message };
-        unit.shard.step(world.now, input, &mut unit.table, &mut out);
-        let census = out.messages.into_iter().find_map(|(.., message)| {
-            let Message::ForwardReply { mut reply, .. } = message else { return None };
-            crate::legacy::decode_result(&mut reply);
-            Some(Census::in_reply(&reply))
-        });
-        let census = census.unwrap();
-        assert_eq!(census.confirmed, 1);
-        census.has_writes
-    };
+    let has_writes = |world: &mut World, bucket| world.census(4, bucket).has_writes;
     let mut world = commit(cluster(3, 1), &["INCR"]);
     world.publish();
     assert!(has_writes(&mut world, BucketId::default()));
