@@ -60,6 +60,7 @@ EXCUSE_CEILINGS = {
     "a read of a damaged replica could have missed a write": 4,
     "a replaced value returned at the limit on retry markers": 4,
     "a starting node took its clone for a rollback": 4,
+    "a survivor kept a vote that a lost majority had replaced": 1,
     "a slow clock hid the age of a forgotten request id": 4,
     "a write replaced an unseen value after its connection forgot a read": 28,
     "a wrong clock expired a value early or late": 12,

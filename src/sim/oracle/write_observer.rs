@@ -66,6 +66,7 @@ impl WriteObserver {
         for record in &batch.records {
             env.note(place, "put", &record.key.bytes);
             ordered::void_lost_writes(truth, hosts, put, record);
+            ordered::void_forced_out_writes(truth, hosts, place, record);
             let is_ordered = truth.ordered.observe(&mut truth.history, &truth.values, put, record);
             let minted = record.dots.iter().find(|dot| Some(dot.actor) == actor);
             // A node that gets a partition back is also sent the events that it minted there.

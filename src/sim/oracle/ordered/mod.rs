@@ -31,7 +31,7 @@ use super::{GroundTruth, History, WriteId};
 use crate::scenario::keyspace::{VOTED_PREFIX, bucket_of};
 use crate::scenario::{Place, Request};
 use crate::trace::excuses::{Cause, Reason};
-pub(crate) use provisional::void_lost_writes;
+pub(crate) use provisional::{void_forced_out_writes, void_lost_writes};
 
 pub(crate) const L1: &str = "L1 operations through the log are linearizable";
 const DAMAGED_VOTER: Reason = Reason::anomaly("a damaged replica voted behind a gap in its log");
@@ -60,6 +60,10 @@ pub(crate) struct Ordered {
     forked: BTreeSet<Event>,
     /// The dots from before a forced removal that the layout could not record, and that removal.
     unrecorded_loss: Option<(BTreeSet<Event>, Cause)>,
+    /// The newest durable vote of each node in each log.
+    last_votes: BTreeMap<(Place, PartitionId), Rc<AcceptedEntry>>,
+    /// The dots of those votes at the time of a forced removal, and that removal.
+    surviving_votes: BTreeMap<(Place, Event), Cause>,
     /// Versions with an expiry. Each replica purges them in its own time.
     expiring: BTreeSet<(Key, Dot)>,
     /// When the hidden keys of unfinished uploads expire.
@@ -101,6 +105,14 @@ impl Ordered {
     pub(crate) fn note_unrecorded_loss(&mut self, now_us: u64) {
         let cause = Cause::new("force_remove", now_us..=now_us);
         self.unrecorded_loss = Some((self.decided.keys().copied().collect(), cause));
+    }
+
+    pub(crate) fn note_forced_removal(&mut self, now_us: u64) {
+        for (&(place, partition), slot) in &self.last_votes {
+            let cause = Cause::new("force_remove", now_us..=now_us);
+            let dots = slot.items.iter().flat_map(|item| &item.dots);
+            self.surviving_votes.extend(dots.map(|&dot| ((place, (partition, dot)), cause)));
+        }
     }
 
     /// Checks a record that a node puts. Returns whether it belongs to the log's oracles.
@@ -243,6 +255,7 @@ impl Ordered {
 pub(super) fn check_vote(truth: &mut GroundTruth, put: PutId) {
     let place: Place = put.0;
     let Some((partition, slot)) = truth.ordered.votes.remove(&put) else { return };
+    truth.ordered.last_votes.insert((place, partition), Rc::clone(&slot));
     let is_followed =
         |key: &Key| truth.history.has_key(key) || key.bytes.starts_with(VOTED_PREFIX.as_bytes());
     for item in slot.items.iter().filter(|item| is_followed(&item.key)) {

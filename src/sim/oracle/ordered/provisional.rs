@@ -1,7 +1,10 @@
-//! Writes that a leader has put together with its deciding vote, and has lost with it in a crash.
+//! The two cases in which a dot of a log may come to name another write.
 //!
-//! Nothing that depends on such a put has left its node, so the entry was never decided and its
-//! dots may be given out again.
+//! A leader has put writes together with its deciding vote, and has lost both in a crash. Nothing
+//! that depends on such a put has left its node, so the entry was never decided.
+//!
+//! Or a majority was forced out after it had decided against the last vote of a survivor. The
+//! survivor applies that vote, because it may just as well have been acknowledged.
 
 use std::rc::Rc;
 
@@ -11,6 +14,40 @@ use peerage_core::shard::Record;
 use crate::machines::Hosts;
 use crate::oracle::GroundTruth;
 use crate::oracle::write_observer::PutId;
+use crate::scenario::Place;
+use crate::trace::excuses::Reason;
+
+const OUTVOTED: Reason = Reason::anomaly("a survivor kept a vote that a lost majority had replaced");
+
+/// Forgets the other meaning of a dot for which a node voted before a forced removal, if only
+/// removed nodes have stored that.
+pub(crate) fn void_forced_out_writes(
+    truth: &mut GroundTruth,
+    hosts: &Hosts,
+    place: Place,
+    record: &Record,
+) {
+    for &dot in record.dots.iter().filter(|dot| dot.actor.is_log()) {
+        let event = (record.partition, dot);
+        let Some(&cause) = truth.ordered.surviving_votes.get(&(place, event)) else { continue };
+        let value = record.object.entries.iter().find(|it| it.dot == dot).map(|it| &it.payload);
+        let differs = truth.ordered.decided.get(&event).is_some_and(|(key, first)| {
+            *key != record.key || value.zip(first.as_ref()).is_some_and(|(one, other)| one != other)
+        });
+        let is_member = |&other: &Place| {
+            truth.ring.newest.as_ref().is_some_and(|it| it.roles.contains_key(&hosts[other].node))
+        };
+        let is_kept = (0..hosts.len()).filter(is_member).any(|it| truth.ledger.has_held(it, event));
+        if differs && !is_kept && truth.history.excuse(OUTVOTED, &record.key, Some(cause)) {
+            let own = truth.ordered.last_votes.get(&(place, record.partition)).cloned();
+            truth.ordered.decided.remove(&event);
+            if let Some((proposal, own)) = truth.ordered.proposals.get_mut(&event).zip(own) {
+                proposal.0 = own;
+            }
+            truth.history.void(event);
+        }
+    }
+}
 
 /// Forgets the earlier meaning of a record's dots, if only a process that has ended knew it.
 pub(crate) fn void_lost_writes(

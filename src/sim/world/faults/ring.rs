@@ -105,6 +105,9 @@ impl World {
         {
             self.truth.ordered.note_unrecorded_loss(self.env.now_us);
         }
+        if matches!(command, Command::ForceRemove(_) | Command::RemoveSite { force: true, .. }) {
+            self.truth.ordered.note_forced_removal(self.env.now_us);
+        }
         self.with(place, |process, now, out| process.on_command(now, command, out));
     }
 
