@@ -164,8 +164,14 @@ impl Operator {
                 layout.replica_set(partition).iter().filter_map(|node| hosts.places.get(node));
             let mut intact =
                 owners.filter(|it| **it != place && !truth.budget.damaged.contains(it));
+            // A new owner discards its copy if a forced removal ends its ring change.
+            let has_discarded = |owner: Place| {
+                let process = hosts[owner].process.as_ref();
+                let ready = process.and_then(|it| it.ready_replica(partition));
+                ready.is_some_and(|(_, clock)| !clock.contains(dot))
+            };
             !self.is_forced && truth.history.is_at_quorum(partition, dot)
-                || intact.any(|&owner| truth.ledger.has_held(owner, (partition, dot)))
+                || intact.any(|&it| truth.ledger.has_held(it, (partition, dot)) && !has_discarded(it))
         };
         let lost: Vec<_> = truth.ledger.held(place).copied().filter(|it| !is_safe(it)).collect();
         let fault = "replace or force_remove";
