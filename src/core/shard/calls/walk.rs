@@ -60,6 +60,11 @@ impl Walk {
         self.position
     }
 
+    /// Whether a token is still to be examined.
+    pub(crate) fn has_ahead(&self, token: Token) -> bool {
+        self.position.is_some_and(|position| (position..=self.last).contains(&token))
+    }
+
     /// The token with which the walk's reader will be resumed. It must call `step` in that turn.
     pub(crate) fn awaited(&self) -> Option<Token> {
         self.loading.map(|loading| loading.awaited)

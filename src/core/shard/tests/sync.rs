@@ -9,9 +9,10 @@ use crate::api::convergent::chunks::chunk_key;
 use crate::api::{Cause, Compared, Consistency, Fate, Holding, Op, Reply, Request, WriteContext};
 use crate::causality::{Actor, Dot, Entry, NodeTag, Object};
 use crate::cluster::{RollbackStatus, View};
-use crate::hash::{Key, PartitionId};
-use crate::shard::protocol::{CallId, Input, Message, ReplicaItem};
+use crate::hash::{Key, PartitionId, Token};
+use crate::shard::protocol::{CallId, Input, Message, Output, PageOf, ReplicaItem};
 use crate::shard::replication::anti_entropy::SyncConfig;
+use crate::shard::replication::full_page;
 use crate::time::{Hlc, SKEW_MS_MAX};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -327,11 +328,10 @@ fn a_late_message_between_two_key_listings_resurrects_no_value() {
     check_void(&mut world, &late);
 }
 
-/// The second node has a delete without the write that it deleted. That write arrives after the
-/// first range, so the clock of that range does not explain why the last one lacks the key.
-#[test]
-fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
-    let (mut world, keys) = (World::new(7, 3, 1, 3, 1, CALM), keys(40));
+/// The second node has the delete of the last key without the write that it deleted, and the third
+/// has only that write. They are about to compare keys. Returns that key and that write.
+fn world_with_half_a_delete(keys: &[Key]) -> (World, Key, Input) {
+    let mut world = World::new(7, 3, 1, 3, 1, CALM);
     world.sync = SyncConfig { dots_named: 0, range_keys: 1, ..world.sync };
     restart_all(&mut world);
     let last = keys.iter().max_by_key(|key| key.token).unwrap();
@@ -351,6 +351,19 @@ fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
     world.cut.clear();
     world.loses_syncs = false;
     world.publish();
+    let (dots, from) = (object.dots().collect(), world.nodes[2].id);
+    let items = vec![ReplicaItem { key: last.clone(), object, dots, stamp: None }];
+    let message = Message::merge(CallId(0), PartitionId(0), 1_000, items, Cause::Write);
+    world.replicates.insert((from, CallId(0)), Vec::new());
+    (world, last.clone(), Input::Peer { from, message })
+}
+
+/// The write arrives after the first range, so the clock of that range does not explain why the
+/// last one lacks the key.
+#[test]
+fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
+    let keys = keys(40);
+    let (mut world, last, write) = world_with_half_a_delete(&keys);
     let first = keys.iter().map(|key| key.token).min().unwrap();
     let has_begun = |world: &World| {
         let owned = world.nodes[2].units[0].shard.shared.partitions.owned(PartitionId(0));
@@ -359,13 +372,40 @@ fn a_key_comparison_sees_a_delete_whose_context_its_source_strips_meanwhile() {
     while !has_begun(&world) {
         assert!(world.step_once(), "the keys are compared");
     }
-    let (dots, from) = (object.dots().collect(), world.nodes[2].id);
-    let items = vec![ReplicaItem { key: last.clone(), object, dots, stamp: None }];
-    let message = Message::merge(CallId(0), PartitionId(0), 1_000, items, Cause::Write);
-    world.replicates.insert((from, CallId(0)), Vec::new());
-    world.step(1, 0, Input::Peer { from, message });
+    world.step(1, 0, write);
     world.run();
-    assert!(world.table(2, last).holds(last).entries.is_empty());
+    assert!(world.table(2, &last).holds(&last).entries.is_empty());
+}
+
+/// The write arrives while a page waits for its second batch, or for the disk before its first.
+#[test]
+fn a_page_does_not_hide_a_delete_whose_tombstone_goes_meanwhile() {
+    for (count, cold_percent) in [(150, 0), (1, 100)] {
+        let (mut world, last, write) = world_with_half_a_delete(&keys(count));
+        let deleted = world.table(2, &last).holds(&last).entries[0].dot;
+        let (scan, of) = (full_page(last.bucket, Token(0), false), PageOf::Replica);
+        let message =
+            Message::Page { call: CallId(1), partition: PartitionId(0), scan, of, left_ms: 1_000 };
+        let (unit, mut out) = (&mut world.nodes[1].units[0], Output::default());
+        unit.table.cold_percent = cold_percent;
+        let ask = Input::Peer { from: node_id(2), message };
+        unit.shard.step(world.now, ask, &mut unit.table, &mut out);
+        unit.table.cold_percent = 0;
+        let asked = std::mem::take(&mut unit.table.asked);
+        asked.iter().for_each(|&token| unit.table.fetched(token));
+        unit.shard.step(world.now, write, &mut unit.table, &mut out);
+        assert!(!unit.table.holds(&last).ctx.covers(deleted), "only the clock covers it now");
+        for token in asked {
+            unit.shard.step(world.now, Input::Fetched { token }, &mut unit.table, &mut out);
+        }
+        unit.shard.work(world.now, &mut unit.table, &mut out, 1_000);
+        let page = out.messages.into_iter().find_map(|(.., message)| {
+            let Message::PageReply { known, next, .. } = message else { return None };
+            Some((known.contains(deleted), next))
+        });
+        let next = (count > 1).then_some(last.token);
+        assert_eq!(page, Some((next.is_none(), next)));
+    }
 }
 
 #[test]

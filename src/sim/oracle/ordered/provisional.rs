@@ -17,7 +17,8 @@ use crate::oracle::write_observer::PutId;
 use crate::scenario::Place;
 use crate::trace::excuses::Reason;
 
-const OUTVOTED: Reason = Reason::anomaly("a survivor kept a vote that a lost majority had replaced");
+const OUTVOTED: Reason =
+    Reason::anomaly("a survivor kept a vote that a lost majority had replaced");
 
 /// Forgets the other meaning of a dot for which a node voted before a forced removal, if only
 /// removed nodes have stored that.

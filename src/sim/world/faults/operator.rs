@@ -171,7 +171,8 @@ impl Operator {
                 ready.is_some_and(|(_, clock)| !clock.contains(dot))
             };
             !self.is_forced && truth.history.is_at_quorum(partition, dot)
-                || intact.any(|&it| truth.ledger.has_held(it, (partition, dot)) && !has_discarded(it))
+                || intact
+                    .any(|&it| truth.ledger.has_held(it, (partition, dot)) && !has_discarded(it))
         };
         let lost: Vec<_> = truth.ledger.held(place).copied().filter(|it| !is_safe(it)).collect();
         let fault = "replace or force_remove";

@@ -38,6 +38,7 @@ impl Partition {
         dots: Dots,
     ) -> Box<Record> {
         let removed = missing(stored, &object);
+        self.stripped.note(key.token, stored);
         stored.dots().chain(dots.last().copied()).for_each(|dot| object.ctx.raise_to(dot));
         object = self.compared(key.token, object);
         self.retries.strip(key.token, &mut object.ctx);

@@ -31,6 +31,7 @@ mod retry_model;
 pub(crate) mod schedule;
 pub(crate) mod stability;
 pub(crate) mod stream;
+mod stripped;
 mod successor;
 #[cfg(test)]
 mod tests;
@@ -60,6 +61,7 @@ use open_rounds::OpenRounds;
 use removals::{Merge, purge_needs_event};
 use retry_markers::RetryMarkers;
 use stability::Stability;
+use stripped::Stripped;
 use undo::UndoLog;
 pub(crate) use write::{Minted, Seen, Write, WriteEffect};
 
@@ -103,6 +105,7 @@ pub(crate) struct Partition {
     /// Tombstones and long contexts, indexed by one of their dots; they can be collected once the
     /// clock covers it. Grouped by actor, because some actor's event may be lost for good.
     garbage: BTreeMap<Actor, BTreeSet<(u64, Token)>>,
+    pub(crate) stripped: Stripped,
     /// While rebuilding: the tokens written since the data loss.
     renewed: BTreeSet<Token>,
     /// While rebuilding a partition that this process gave up intact: its clock at that time, which
@@ -387,6 +390,9 @@ impl Partition {
     ) -> Option<Record> {
         let ReplicaItem { key, object, mut dots, stamp } = item;
         let is_corrupt = stored.is_none();
+        if let (State::Ready, Some(stored)) = (self.state, &stored) {
+            self.stripped.note(key.token, stored);
+        }
         let held = self.held_against(&key, stored, &object);
         let mut merged = reconcile(&held, &object);
         if planted(Bug::ReplicaOverwrites) {
@@ -510,6 +516,7 @@ impl Partition {
         if removed.is_empty() && object.ctx.len() >= stored.ctx.len() {
             return None;
         }
+        self.stripped.note(key.token, stored);
         sometimes!("an expired value was purged", !removed.is_empty());
         sometimes!(
             "a sibling outlived an expired one",

@@ -343,6 +343,7 @@ impl Partition {
         unix_ms: u64,
     ) -> Minted {
         assert!(self.may(Duty::ServeReads), "only a Ready replica leads a write");
+        self.stripped.note(write.key.token, &stored);
         // Skip filling from the clock: that part would be stripped again before the put.
         let mut held = self.compared(write.key.token, fill_from_siblings(stored));
         if let Some(stamp) = write.done {

@@ -7,7 +7,8 @@
 //! progress, or at the end of the partition.
 //!
 //! The clock is captured before the first record is read. So a key missing from the page was absent
-//! at a moment when this replica had at least that clock (as in rule R2).
+//! at a moment when this replica had at least that clock (as in rule R2). The page ends before any
+//! record whose context a later clock has replaced (`replica/partition/stripped.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -62,7 +63,12 @@ struct Page {
     cutoff: Mono,
     limit: usize,
     walk: Walk,
+    first: Token,
     known: PartitionClock,
+    /// The partition's count of stripped records, as far as `end` accounts for them.
+    stripped: u64,
+    /// The first token that `known` is too old for.
+    end: Option<Token>,
     depends_on: Seq,
     items: Vec<(Key, Object)>,
     bytes: usize,
@@ -213,7 +219,8 @@ impl Pages {
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let bucket = (!filter.compares()).then_some(scan.bucket);
         let selection = Selection { bucket, values: !filter.lists_names() };
-        let mut walk = Walk::new((scan.cursor.max(first), last), selection);
+        let first = scan.cursor.max(first);
+        let mut walk = Walk::new((first, last), selection);
         walk.abridger = filter.abridger.take().filter(|_| !known.is_empty());
         let page = Page {
             from,
@@ -225,7 +232,10 @@ impl Pages {
             limit,
             walk,
             filter,
+            first,
             known,
+            stripped: owned.stripped.count(),
+            end: None,
             depends_on: owned.newest(),
             items: Vec::new(),
             bytes: 0,
@@ -295,10 +305,28 @@ impl Page {
         missing.max(missing * self.examined / (self.keys() + 1) / 4)
     }
 
+    /// Sets the end of the page before the records that were stripped since the last batch. A page
+    /// that has passed no token takes the current clock instead, so that it always gets ahead.
+    fn avoid_stripped(&mut self, owned: &Partition) -> Result<(), Nack> {
+        let seen = std::mem::replace(&mut self.stripped, owned.stripped.count());
+        let first_ahead = owned.stripped.since(seen).map_or(self.walk.position(), |tokens| {
+            tokens.filter(|&token| self.walk.has_ahead(token)).min()
+        });
+        self.end = self.end.into_iter().chain(first_ahead).min();
+        if self.end.is_some() && self.walk.position() == Some(self.first) {
+            if !owned.may(Duty::ServeReads) {
+                return Err(Nack::Rebuilding);
+            }
+            (self.known, self.depends_on, self.end) = (owned.clock().clone(), owned.newest(), None);
+        }
+        Ok(())
+    }
+
     fn advance(&mut self, cx: &mut Context<'_>, records: usize) -> Result<Slice, Nack> {
         if !is_still_owned(cx, self) {
             return Err(Nack::NotOwner);
         }
+        self.avoid_stripped(cx.partitions.owned(self.partition).expect("it stays owned"))?;
         let (filter, mut found) = (&self.filter, Vec::new());
         let wanted = |bucket: BucketId, name: &[u8]| filter.takes_name(bucket, name);
         self.examined += self.walk.step(cx, Reader::RangeReads, records, &wanted, &mut found);
@@ -311,7 +339,9 @@ impl Page {
             let is_dense = 2 * found.len() > self.examined && self.walk.position().is_some();
             self.items.reserve(if is_dense { self.limit } else { found.len() });
         }
-        for (key, lookup) in found {
+        let end = self.end;
+        let is_before_end = |token: Token| end.is_none_or(|end| token < end);
+        for (key, lookup) in found.into_iter().filter(|(key, _)| is_before_end(key.token)) {
             if self.is_full() && self.items.last().is_some_and(|(last, _)| last.token != key.token)
             {
                 return Ok(Slice::Full(Some(key.token)));
@@ -340,7 +370,9 @@ impl Page {
         let is_late = cx.now.mono > self.cutoff && self.examined > 0 && !self.filter.compares();
         let is_long = is_late || self.examined >= PAGE_RECORDS_MAX;
         let next = self.walk.position();
-        Ok(if next.is_none() || self.is_full() || is_long {
+        Ok(if !next.is_some_and(is_before_end) {
+            Slice::Full(end)
+        } else if self.is_full() || is_long {
             Slice::Full(next)
         } else {
             Slice::More
