@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use crate::api::RequestId;
 use crate::hash::{Key, PartitionId, Token};
+use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::shard::protocol::REFUSED_BUCKET;
 use crate::time::{Mono, Now};
 
@@ -44,6 +45,8 @@ struct CopyDate {
 pub(super) struct NewestDate {
     /// In milliseconds since the Unix epoch.
     date_ms: Option<u64>,
+    /// The newest date that was far behind `date_ms`, in case that turns out to be in the future.
+    fallback_ms: Option<u64>,
     raised: Mono,
 }
 
@@ -110,9 +113,14 @@ impl CopyDate {
 
 impl NewestDate {
     pub(super) fn raise(&mut self, date_ms: u64, now: Now) {
-        if !is_ahead(date_ms, now.unix_ms) {
-            *self = Self { date_ms: self.get(now).max(Some(date_ms)), raised: now.mono };
+        if is_ahead(date_ms, now.unix_ms) {
+            return;
         }
+        let newest_ms = self.get(now).max(Some(date_ms));
+        if newest_ms > Some(date_ms.saturating_add(CLOCK_SKEW_MS_MAX)) {
+            self.fallback_ms = self.fallback_ms.max(Some(date_ms));
+        }
+        (self.date_ms, self.raised) = (newest_ms, now.mono);
     }
 
     /// After the clock was set back, the date covers the ids that existed when the last one was
@@ -123,7 +131,8 @@ impl NewestDate {
             return Some(date_ms);
         }
         let age_ms = now.mono.ms_since(self.raised).saturating_sub(LEAD_MS_MAX);
-        Some(now.unix_ms.saturating_sub(age_ms.max(LEAD_MS_MAX)))
+        let fallback_ms = self.fallback_ms.filter(|&ms| !is_ahead(ms, now.unix_ms));
+        fallback_ms.max(Some(now.unix_ms.saturating_sub(age_ms.max(LEAD_MS_MAX))))
     }
 }
 
@@ -146,6 +155,15 @@ mod tests {
         let now = Now { mono: Mono(0).plus_ms(6_000), unix_ms: 16_000 };
         let is_covered = |created_ms| forgotten.covers(RequestId::of_time(created_ms, 1), now);
         assert_eq!([10_000, 14_000].map(is_covered), [true, false]);
+    }
+
+    #[test]
+    fn a_date_from_a_fast_clock_does_not_hide_an_id_that_was_just_dropped() {
+        let mut forgotten = ForgottenIds::default();
+        forgotten.add(RequestId::of_time(800_000, 1), at(900_000));
+        forgotten.add(RequestId::of_time(9_500, 1), at(900_000));
+        let is_covered = |ms| forgotten.covers(RequestId::of_time(ms, 1), at(10_000));
+        assert_eq!([9_500, 9_501].map(is_covered), [true, false]);
     }
 
     #[test]
