@@ -232,3 +232,19 @@ fn a_conversion_waits_for_the_reads_in_its_bucket() {
         assert!(!world.census(1, bucket).has_writes);
     }
 }
+
+#[test]
+fn only_one_write_waits_for_evictions_that_do_not_relieve_a_full_disk() {
+    let (mut world, key) = (World::new(1, 3, 1, 3, 8, CALM), Key::plain("k"));
+    Arc::make_mut(&mut world.layout).extension.partitioning.evicting.insert(BucketId::named("db1"));
+    world.publish();
+    let mut values = 0..;
+    let mut waits = |world: &mut World, is_full| {
+        world.table(0, &key).full = is_full;
+        let (began, value) = (world.now.mono, values.next().unwrap().to_string());
+        assert!(world.call(0, put(&key, value, WriteContext::Known)).has_written());
+        world.now.mono.ms_since(began) >= 1_000
+    };
+    let waited = [true, true, true, false, true].map(|is_full| waits(&mut world, is_full));
+    assert_eq!(waited, [true, false, false, false, true]);
+}

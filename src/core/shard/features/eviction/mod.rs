@@ -35,7 +35,7 @@ use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Context, Reader, log_requests};
 use crate::shard::consensus::Consensus;
 use crate::shard::protocol::{CallId, Message, Origin, Seq, Ticket};
-use crate::shard::replica::{IndexEntry, Keys, Lookup, Pressure};
+use crate::shard::replica::{Condition, IndexEntry, Keys, Lookup, Pressure};
 use crate::shard::replication::holds;
 use crate::shard::view::{Path, ShardView};
 use crate::time::Mono;
@@ -76,6 +76,8 @@ pub(crate) struct Evictor {
     degraded_until: Mono,
     /// Whether there is pressure and no key that could be evicted.
     is_stuck: bool,
+    /// Whether a write has waited in vain beside a full disk. None waits until that changes.
+    is_futile: bool,
     /// Until when evictions count as making progress.
     working_until: Mono,
     /// Whether memory is nearly full although evictions make progress. Any shard may coordinate a
@@ -139,6 +141,7 @@ impl Evictor {
     /// The next write that need not wait any longer.
     pub(crate) fn release(&mut self, cx: &Context<'_>) -> Option<(Ticket, Box<Request>)> {
         let is_due = self.held.deadline()? <= cx.now.mono;
+        self.is_futile |= is_due && cx.is(Condition::DiskFull) && cx.now.mono >= self.working_until;
         if is_due || !self.is_behind(cx) { self.held.release(cx.now.mono) } else { None }
     }
 
@@ -156,6 +159,7 @@ impl Evictor {
         if self.resume <= now {
             self.choose(cx, consensus);
         }
+        self.is_futile = self.is_futile && cx.is(Condition::DiskFull) && now >= self.working_until;
         self.is_outpaced =
             now < self.working_until && self.is_behind(cx) && self.pressure(cx).keys > 0;
         let is_needed = cx.view.has_evicting_buckets() || !self.deleting.is_empty();
@@ -194,7 +198,10 @@ impl Evictor {
     }
 
     fn is_behind(&self, cx: &Context<'_>) -> bool {
-        !self.is_stuck && cx.view.has_evicting_buckets() && self.pressure(cx).is_urgent
+        !self.is_stuck
+            && !self.is_futile
+            && cx.view.has_evicting_buckets()
+            && self.pressure(cx).is_urgent
     }
 
     fn pressure(&self, cx: &Context<'_>) -> Pressure {

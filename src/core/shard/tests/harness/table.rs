@@ -12,7 +12,7 @@ use crate::causality::{Dot, Object, PartitionClock};
 use crate::hash::{BucketId, Key, PartitionId, Token};
 use crate::seq::Seq;
 use crate::shard::protocol::{REFUSED_BUCKET, Recovered};
-use crate::shard::replica::{Batch, Group, HandMove, IndexEntry, Lookup, Record, Table};
+use crate::shard::replica::{Batch, Group, HandMove, IndexEntry, Lookup, Pressure, Record, Table};
 use crate::shard::replication::hints::hinted;
 use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
 
@@ -348,6 +348,10 @@ impl Table for MemoryTable {
 
     fn undurable_bytes(&self) -> usize {
         self.undurable_extra
+    }
+
+    fn pressure(&self) -> Pressure {
+        Pressure { is_urgent: self.full, ..Pressure::default() }
     }
 
     fn is_full(&self) -> bool {
