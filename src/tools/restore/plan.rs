@@ -114,11 +114,13 @@ impl Plan {
             self.buckets.insert(source, target);
         }
         let selection = &self.selection;
-        if selection.is_partial() && !selection.deletes_extra && self.sum(|it| it.census.keys) == 0
-        {
+        if selection.is_partial() && self.sum(|it| it.census.keys) == 0 {
             let place = selection.bucket.as_deref().unwrap_or("any bucket");
-            let qualifier = selection.qualifier();
-            return Err(Failure::Failed(format!("the backup has no keys{qualifier} in {place}")));
+            let text = format!("the backup has no keys{} in {place}", selection.qualifier());
+            if !selection.deletes_extra {
+                return Err(Failure::Failed(text));
+            }
+            self.warnings.push(text);
         }
         Ok(extra)
     }
