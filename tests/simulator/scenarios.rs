@@ -163,7 +163,7 @@ fn a_campaign_resumes_its_own_seeds_and_shrinks_one_failure_of_each_invariant() 
     let shrunk: Vec<_> = paths.filter(|path| path.extension() == Some("toml".as_ref())).collect();
     assert_eq!(shrunk.len(), 1);
     sim(1, &["run", shrunk[0].to_str().unwrap()]);
-    assert_says(&run(2, &held, "batch", &[]), &["another build or scenario"]);
+    assert_says(&run(2, &held, "batch", &[]), &["another build, or with other flags"]);
     assert_says(&run(2, &broken, "batch", &["--seeds", "9"]), &["--seeds 3 --from 7"]);
 }
 

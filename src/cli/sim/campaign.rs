@@ -86,6 +86,9 @@ impl Campaign<'_> {
     }
 
     fn lock(&self) -> Result<File, Failure> {
+        if self.directory.is_file() {
+            return Err(self.unusable("it is a file, and not a directory"));
+        }
         let lock = fs::create_dir_all(self.directory)
             .and_then(|()| File::create(self.directory.join("lock")))
             .map_err(|error| self.unusable(error))?;
@@ -99,8 +102,9 @@ impl Campaign<'_> {
     fn open(&self) -> Result<Record, Failure> {
         let fingerprint = self.fingerprint().map_err(|error| self.unusable(error))?;
         let record: Record = match fs::read(self.directory.join(RECORD)) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| self.unusable(format!("{RECORD} is damaged: {error}")))?,
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+                self.unusable(format!("{RECORD} is damaged: {error}; use a new directory"))
+            })?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let drawn = SysRng.try_next_u32().map_err(|error| self.unusable(error))?;
                 let from = self.from.unwrap_or(drawn.into());
@@ -112,9 +116,14 @@ impl Campaign<'_> {
         };
         let Record { from, seeds, .. } = record;
         if record.fingerprint != fingerprint {
-            Err(self.unusable("it began with another build or scenario; use a new directory"))
+            let why = "it began with another build, or with other flags for its scenario; repeat \
+                       that command, or use a new directory";
+            Err(self.unusable(why))
         } else if (self.from.unwrap_or(from), self.seeds.unwrap_or(seeds)) != (from, seeds) {
-            Err(self.unusable(format!("it has --seeds {seeds} --from {from}; use a new directory")))
+            Err(self.unusable(format!(
+                "it has --seeds {seeds} --from {from}; leave out both to resume it, or use a new \
+                 directory"
+            )))
         } else if from.checked_add(seeds).is_none() || record.done > seeds {
             Err(self.unusable("its seeds are out of range"))
         } else {

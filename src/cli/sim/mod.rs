@@ -43,7 +43,8 @@ Examples:
   peerage sim strength                                how often each planted bug is found
 
 docs/simulations.md describes scenario files.
-Exit codes: 0 every invariant held, 1 an invariant was violated, 2 nothing could be run.")]
+Exit codes: 0 every invariant held, 1 an invariant was violated, 2 nothing could be run, or a
+campaign was stopped.")]
 pub(crate) struct Sim {
     #[command(subcommand)]
     command: SimCommand,
