@@ -6,11 +6,13 @@
 //! - SP3: the transaction does not undo that write.
 //!
 //! A `DEL` at `one` removes only what its replica has heard of. So it is excused during a fault,
-//! and if neither it nor the transaction knew of the other (`missed_deletes.rs`).
+//! and if neither it nor the transaction knew of the other (`missed_deletes.rs`). A `SET` is
+//! excused if it stays as a losing sibling, and clocks differ by more than the log backdates.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use peerage_core::bounds::Bound;
 use peerage_core::causality::ActorExt;
 use peerage_core::hash::Key;
 use peerage_core::shard::Record;
@@ -24,6 +26,7 @@ use crate::clients::resp::replies::Reply;
 use crate::clients::resp::{Words, words};
 use crate::machines::process::rounds::Contact;
 use crate::machines::{Family, SimEvent};
+use crate::oracle::clocks::INVERTED_TIMESTAMPS;
 use crate::oracle::ledger::Event;
 use crate::scenario::Place;
 use crate::scenario::keyspace::WEAK_PREFIX;
@@ -76,6 +79,8 @@ struct Trial {
     /// The plain writes of the key.
     events: BTreeSet<Event>,
     is_committed: bool,
+    /// Whether a replica has stored the transaction's value beside another.
+    has_siblings: bool,
     witness: Option<Witness>,
 }
 
@@ -181,6 +186,7 @@ impl Trial {
         self.events.extend(plain.map(|&dot| (record.partition, dot)));
         if record.object.entries.iter().any(|it| it.payload == CHANGED) {
             self.changed_us.get_or_insert(now_us);
+            self.has_siblings |= record.object.entries.len() > 1;
         }
         if self.deletes {
             self.witness.get_or_insert_with(|| Witness::of(record));
@@ -206,7 +212,12 @@ impl Trial {
         let was_calm = truth.health.after_calm(from_us, to_us - from_us) == Some(to_us);
         let cause = Cause::new("level one", self.began_us..=changed_us);
         let is_unaware = self.witness.as_ref().is_some_and(Witness::missed_each_other);
+        let period_us = self.began_us..=changed_us.max(self.acknowledged_us.unwrap_or(0));
+        let skew_ms = 2 * truth.clocks.error_us(period_us.clone()) / 1_000;
+        let is_outdated = !self.deletes && self.has_siblings && skew_ms > Bound::BackdatingMs.get();
+        let clock = truth.clocks.wrong_during(period_us).filter(|_| is_outdated);
         env.books.excuse(UNAWARE, key, is_unaware.then_some(cause))
+            || env.books.excuse(INVERTED_TIMESTAMPS, key, clock)
             || env.books.excuse(UNHEARD, key, (self.deletes && !was_calm).then_some(cause))
             || env.books.excuse(
                 LOST_WRITE,
