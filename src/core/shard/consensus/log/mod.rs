@@ -95,6 +95,8 @@ pub(super) struct Replica {
     election: Election,
     /// This replica does not try to lead before this time.
     backoff_until: Mono,
+    /// A replica that has heard from a leader which this one cannot reach, and until when.
+    bridge: Option<(NodeId, Mono)>,
     next_nudge: Mono,
     /// When this replica asks for the end of the log, if its trees are still torn then.
     next_torn_check: Option<Mono>,
@@ -498,7 +500,7 @@ impl Replica {
                     leader.on_progress(env, from, *progress, Some(headroom));
                 }
             }
-            Body::Outbid { by } if by > self.highest => self.on_outbid(env, by),
+            Body::Outbid { by } if by > self.highest => self.on_outbid(env, from, by),
             Body::Busy(ballot) if ballot == self.highest => {
                 self.election.busy_until = env.now().plus_ms(BUSY_MS);
             }
@@ -521,9 +523,9 @@ impl Replica {
 
     /// Two replicas that cannot reach each other would take turns to outbid, and between sites no
     /// ballot would last long enough. So the loser leaves the winner the time for one request.
-    /// Meanwhile its requests move on to a replica that may reach both.
+    /// Meanwhile its requests move on to the replica that has told it, which may reach both.
     #[cold]
-    fn on_outbid(&mut self, env: &Env<'_, '_>, by: Ballot) {
+    fn on_outbid(&mut self, env: &Env<'_, '_>, from: NodeId, by: Ballot) {
         (self.highest, self.following_since) = (by, env.now());
         if planted(ExtraBug::OutbidsAtOnce) {
             return;
@@ -531,6 +533,7 @@ impl Replica {
         if !env.quorums.has_primary && !env.cx.view.reaches(by.node) {
             let until = env.now().plus_ms(REQUEST_ROUND_TRIPS * env.round_trip_ms());
             self.backoff_until = self.backoff_until.max(until);
+            self.bridge = Some((from, until));
         }
     }
 
@@ -576,7 +579,10 @@ impl Replica {
             return leader.submit(env, waiter);
         }
         let primary = self.election.live_leader(env).filter(|_| env.quorums.has_primary);
-        waiter.caller.answer(env, Done::Elsewhere(primary));
+        let bridge = self.bridge.filter(|(node, until)| {
+            env.now() < *until && env.quorums.current.contains(node) && !avoid.contains(node)
+        });
+        waiter.caller.answer(env, Done::Elsewhere(primary.or(bridge.map(|(node, _)| node))));
     }
 
     /// Whether a ballot may be followed. If not, its leader is told.
