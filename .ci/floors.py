@@ -84,6 +84,7 @@ EXCUSE_CEILINGS = {
     "a voter stopped before a rebuilt one had its vote back": 4,
     "a waiting write outlasted a tiny table of request ids": 4,
     "a majority was cut off before a ring change ended": 1,
+    "a lock stayed while tiny ranges slowed a catch-up": 1,
     "a survivor failed before a forced removal ended": 1,
     "a write timed out behind a transaction of distant sites": 1,
     "health missed a bad link, or a slow or damaged node": 4,

@@ -4,7 +4,8 @@
 //! - HC1: they do not fail for [`NOTICE_US`] while the node reports no failure at any time. A
 //!   paused bucket must be reported within [`PAUSE_NOTICE_US`].
 //! - HC2: once all nodes have been healthy for [`NOTICE_US`], a node that serves them reports no
-//!   failure, unless a bucket is paused or a clock has been set wrong.
+//!   failure, unless a bucket is paused or a clock has been set wrong. An overdue lock is excused on
+//!   a replica that still fills a gap in its clock with tiny comparison ranges.
 //!
 //! The oracle also stands in for the server's health watch: it reviews the shards, and tells each
 //! node the conditions of the others. It does not time fsyncs, and no node can know of lost
@@ -16,6 +17,7 @@ use std::ops::Range;
 use peerage_core::api::{Capability, Subcode};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::ExtensionExt;
+use peerage_core::hash::PartitionId;
 use peerage_core::limits::DISK_STALLED_MS;
 use peerage_core::time::{Mono, Now};
 use peerage_core::wire::{Condition, Conditions, GaugesExt, Readiness};
@@ -34,6 +36,9 @@ use crate::trace::excuses::{Cause, Reason};
 const REPORTED: &str = "HC1 health fails when requests do";
 const HIDDEN: Reason = Reason::delay("health missed a bad link, or a slow or damaged node");
 const QUIET: &str = "HC2 a healthy cluster raises no alarm";
+const BEHIND: Reason = Reason::delay("a lock stayed while tiny ranges slowed a catch-up");
+/// Comparisons with no more keys in a range are far slower than real ones.
+const TINY_RANGE_KEYS: u16 = 3;
 /// Time for a request and two probes of its log to time out, also between distant sites.
 const NOTICE_US: u64 = 10_000_000;
 const PAUSE_NOTICE_US: u64 = 1_000_000;
@@ -192,11 +197,27 @@ impl Probe {
             && layout.extension.partitioning().closed.is_empty();
         if is_calm {
             io.env.books.judge("HC2 a healthy cluster served requests");
-            if health.expects_failures() {
+            let cause = lock_behind_gap(io, health);
+            if health.expects_failures() && !io.env.books.excuse_keyless(BEHIND, cause) {
                 io.truth.violate(QUIET, format!("n{} says: {}", self.via + 1, health.summary));
             }
         }
     }
+}
+
+/// The slow catch-up of the node whose overdue lock a health check reports.
+fn lock_behind_gap(io: &Io<'_>, health: &Readiness) -> Option<Cause> {
+    let place = io.hosts.iter().position(|host| {
+        let has_gap = |id| {
+            let replica = host.process.as_ref().and_then(|it| it.ready_replica(id));
+            replica.is_some_and(|(_, clock)| clock.scattered() > 0)
+        };
+        health.summary.contains(&format!("lock is overdue on node {},", host.settings.name))
+            && host.layout().is_some_and(|it| (0..it.partitions).map(PartitionId).any(has_gap))
+    })?;
+    let (since_us, now_us) = (io.truth.health.steady_since_us, io.env.now_us);
+    (io.env.options.range_keys <= TINY_RANGE_KEYS)
+        .then(|| Cause::new("tiny comparison ranges", since_us..=now_us).at(place))
 }
 
 /// A fault that fails requests without changing the status of any replica.
