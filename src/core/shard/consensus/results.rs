@@ -129,7 +129,7 @@ impl Cached {
     /// retried, because forgetting it would make the outcome of every other retry unknown.
     fn has_expired(&self, now: Now, is_crowded: bool) -> bool {
         let age_ms = now.mono.ms_since(self.since);
-        let is_of_future = |&(id, _): &ResultKey| is_ahead(id, now.unix_ms, ID_LEAD_MS_MAX);
+        let is_of_future = |&(id, _): &ResultKey| is_ahead(id, now.unix_ms, 0);
         (age_ms >= Bound::LogResultMs.get() || is_crowded && age_ms >= LOG_RESULT_MS_MIN)
             && (age_ms > RETRY_MS_MAX || !self.result_keys.iter().any(is_of_future))
     }
@@ -576,6 +576,7 @@ mod tests {
             cached.has_expired(Now { mono: cached.since.plus_ms(age_ms), unix_ms }, true)
         };
         assert!(has_expired(0, LOG_RESULT_MS_MIN) && !has_expired(0, LOG_RESULT_MS_MIN - 1));
+        assert!(!has_expired(ID_LEAD_MS_MAX / 2, LOG_RESULT_MS_MIN));
         assert!(!has_expired(3_600_000, RETRY_MS_MAX) && has_expired(3_600_000, RETRY_MS_MAX + 1));
     }
 
