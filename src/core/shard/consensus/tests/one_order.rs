@@ -99,3 +99,28 @@ fn a_batch_that_was_deleted_is_not_applied_by_a_second_leader() {
         assert_eq!([value(&mut world, 1), value(&mut world, 2)], [None, None], "{holders}");
     }
 }
+
+/// A replica says that it has applied the first attempt, and is cut off before it sends the key.
+#[test]
+fn a_batch_that_the_log_has_replaced_is_not_applied_by_a_second_leader() {
+    for (lost, events) in [0, 1].into_iter().flat_map(|node| (0..6).map(move |it| (node, it))) {
+        let mut world = upgraded_world(1);
+        world.loses_syncs = true;
+        let op = Op::Batch { items: vec![Item::new(counter(), "7")], kind: BatchKind::Any };
+        let request_id = Some(RequestId::of_node(world.now.unix_ms, 7));
+        let batch = Request { request_id, ..Request::new(op) };
+        world.cut.extend([(0, 2), (1, 2)]);
+        assert!(world.call(0, batch.clone()).has_written());
+        assert_eq!(count(&world.call(0, increment())), 8);
+        pass(&mut world, 10);
+        world.cut.clear();
+        world.ask(2, 0, Request { attempt: Attempt::Again, ..batch });
+        for _ in 0..events {
+            world.step_once();
+        }
+        world.cut.insert((lost, 2));
+        pass(&mut world, 3_000);
+        world.cut.clear();
+        assert_eq!(value(&mut world, 2).as_deref(), Some("8"), "node {lost}, {events} events");
+    }
+}

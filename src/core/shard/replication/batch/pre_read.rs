@@ -123,7 +123,8 @@ impl PreReads {
         let mut quorums =
             self.replica_sets.iter().map(|set| Quorum::new(view, self.consistency, set));
         quorums.try_for_each(|quorum| quorum.check_reachable(view))?;
-        if let Some(id) = self.late_id.filter(|_| refusal == Some(Nack::AlreadyApplied)) {
+        let retried_id = self.late_id.or(self.request_id.filter(|id| !id.is_given()));
+        if let Some(id) = retried_id.filter(|_| refusal == Some(Nack::AlreadyApplied)) {
             return Err(old_ids::unknown(id));
         }
         let may_lose = matches!(refusal, Some(Nack::ClockUncertain | Nack::CorruptRecord));

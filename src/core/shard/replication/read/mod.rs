@@ -404,7 +404,8 @@ impl ReadOp {
                 Local::Blocked => {}
             }
         }
-        let write = self.pending_write.as_ref().and_then(|write| write.id(cx.view));
+        let node = self.replicas[request_index].node;
+        let write = self.pending_write.as_ref().and_then(|write| write.id(cx.view, node));
         let message = Message::Read {
             call: cx.operations.call(self.id, request_index),
             partition,
@@ -414,7 +415,7 @@ impl ReadOp {
             session: self.session.clone(),
             write: write.or(is_probe.then_some(RequestId(0))),
         };
-        cx.send(Seq(0), self.replicas[request_index].node, cx.view.settled_if(is_settled, message));
+        cx.send(Seq(0), node, cx.view.settled_if(is_settled, message));
     }
 
     /// Resolves a quorum of answers: replies if they agree, and otherwise merges and repairs.

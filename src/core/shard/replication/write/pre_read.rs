@@ -368,10 +368,10 @@ impl PendingWrite {
         self.request.op.key().expect("the request has a key").token
     }
 
-    /// The write's request id, which other replicas may already know. Without one, 0 asks them for
-    /// their open rounds of the log.
-    pub(crate) fn id(&self, view: &ShardView) -> Option<RequestId> {
-        let id = self.request.request_id.filter(|_| self.applied_by.is_empty());
+    /// The write's request id, which a replica may already know, unless it has said so. Without
+    /// one, 0 asks it for its open rounds of the log.
+    pub(crate) fn id(&self, view: &ShardView, replica: NodeId) -> Option<RequestId> {
+        let id = self.request.request_id.filter(|_| !self.applied_by.contains(&replica));
         id.or_else(|| {
             (!self.is_convergent && view.supports(Capability::NamedRounds)).then_some(RequestId(0))
         })
@@ -480,7 +480,10 @@ impl PendingWrite {
         let (Origin::Peer { call, .. }, Op::Get { key }) = (origin, self.request.op) else {
             unreachable!("a batch reads on behalf of its own operation");
         };
-        let message = match found {
+        // Without the marker, the leader would repeat what a replica is known to have applied.
+        let is_marked = |it: &Object| self.name.is_some_and(|name| it.ctx.get(name) != 0);
+        let may_go_on = self.applied_by.is_empty() || found.as_ref().is_ok_and(is_marked);
+        let message = match if may_go_on { found } else { Err(Nack::AlreadyApplied) } {
             Err(why) => Message::ReplicateAck { call, refusal: Some(why) },
             Ok(object) => {
                 let (left_ms, item) = (self.request.left_ms, ReplicaItem::of_state(key, object));
