@@ -20,7 +20,7 @@ use std::ops::Range;
 
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::LayoutRingExt as _;
-use peerage_core::hash::Key;
+use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
@@ -232,7 +232,8 @@ impl Probe {
         let (survivors, majority) = (layout.replica_set(id), self.majority(io)?);
         let missing = survivors.iter().filter(|node| !majority.contains(node)).count();
         let (_, before) = io.truth.ring.by_epoch.iter().rfind(|(_, it)| !it.is_reconciling())?;
-        let former = before.table.iter().map(|replicas| replicas.len()).max()?;
+        let former =
+            (0..before.partitions).map(|it| before.replica_set(PartitionId(it)).len()).max()?;
         let could_decide = former.saturating_sub(survivors.len()) + missing > former / 2;
         (layout.is_reconciling() && could_decide).then(|| {
             Cause::new("a forced removal", io.truth.health.topology_since_us..=io.env.now_us)

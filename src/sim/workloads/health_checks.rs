@@ -4,8 +4,8 @@
 //! - HC1: they do not fail for [`NOTICE_US`] while the node reports no failure at any time. A
 //!   paused bucket must be reported within [`PAUSE_NOTICE_US`].
 //! - HC2: once all nodes have been healthy for [`NOTICE_US`], a node that serves them reports no
-//!   failure, unless a bucket is paused or a clock has been set wrong. An overdue lock is excused on
-//!   a replica that still fills a gap in its clock with tiny comparison ranges.
+//!   failure, unless a bucket is paused or a clock has been set wrong. An overdue lock is excused
+//!   on a replica that still fills a gap in its clock with tiny comparison ranges.
 //!
 //! The oracle also stands in for the server's health watch: it reviews the shards, and tells each
 //! node the conditions of the others. It does not time fsyncs, and no node can know of lost

@@ -120,7 +120,8 @@ impl Restore<'_> {
         audit(client, &format!("restore {outcome}: {subject}"));
         let expired = applied.map_err(|why| {
             Failure::Failed(format!(
-                "the restore stopped: {why}\n  It may have written some keys; remove the cause, and run it again."
+                "the restore stopped: {why}\n  It may have written some keys; remove the cause, \
+                 and run it again."
             ))
         })?;
         Ok(Counts::of(&plan, expired))

@@ -392,7 +392,9 @@ fn a_page_does_not_hide_a_delete_whose_tombstone_goes_meanwhile() {
         unit.shard.step(world.now, ask, &mut unit.table, &mut out);
         unit.table.cold_percent = 0;
         let asked = std::mem::take(&mut unit.table.asked);
-        asked.iter().for_each(|&token| unit.table.fetched(token));
+        for &token in &asked {
+            unit.table.fetched(token);
+        }
         unit.shard.step(world.now, write, &mut unit.table, &mut out);
         assert!(!unit.table.holds(&last).ctx.covers(deleted), "only the clock covers it now");
         for token in asked {
