@@ -76,8 +76,8 @@ class OneNode(RestoreCase):
             (("--at", "5m"), 2, "holds only one time"),
         ):
             self.assertIn(why, self.restore(*wrong, "--yes", code=code))
-        warned = self.restore("--prefix", "usr", "--delete-extra")
-        self.assertIn("warning: the backup has no keys with the prefix 'usr'", warned)
+        told = self.restore("--prefix", "usr", "--delete-extra")
+        self.assertIn("the backup has no keys with the prefix 'usr'", told)
         self.assertEqual(self.values("db1"), later)
         self.restore(*flags, "--yes")
         self.assertEqual(self.values("db1"), {"user1": "old", "job1": "new", "job2": "new"})

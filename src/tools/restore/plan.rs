@@ -120,7 +120,7 @@ impl Plan {
             if !selection.deletes_extra {
                 return Err(Failure::Failed(text));
             }
-            self.warnings.push(text);
+            client.host.note(&format!("restore: {text}"));
         }
         Ok(extra)
     }
