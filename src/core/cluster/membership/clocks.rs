@@ -304,13 +304,13 @@ impl Clocks {
     }
 }
 
-/// The clocks that agree with the local one, which is among them.
+/// The number of clocks that agree with the local one, including itself.
 fn agreeing(origins: &[i64], own: i64) -> usize {
     1 + origins.iter().filter(|origin| origin.abs_diff(own) <= CLOCK_SKEW_MS_MAX).count()
 }
 
-/// What a majority says of the local clock. If the others are too few to contradict it, they may
-/// still confirm it by being a majority with it.
+/// What a majority says of the local clock. Only other members can contradict it, but it counts
+/// towards the majority that confirms it.
 fn verdict(origins: &[i64], own: i64, members: usize) -> Option<ClockCheck> {
     let majority = members / 2 + 1;
     let is_confirmed = members > majority && agreeing(origins, own) >= majority;

@@ -107,6 +107,7 @@ impl Ordered {
         self.unrecorded_loss = Some((self.decided.keys().copied().collect(), cause));
     }
 
+    /// Remembers the last vote of each node, which it may apply once the others are gone.
     pub(crate) fn note_forced_removal(&mut self, now_us: u64) {
         for (&(place, partition), slot) in &self.last_votes {
             let cause = Cause::new("force_remove", now_us..=now_us);

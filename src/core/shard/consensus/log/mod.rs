@@ -95,7 +95,7 @@ pub(super) struct Replica {
     election: Election,
     /// This replica does not try to lead before this time.
     backoff_until: Mono,
-    /// A replica that has heard from a leader which this one cannot reach, and until when.
+    /// The replica that has reported an unreachable leader. Callers are sent there until this time.
     bridge: Option<(NodeId, Mono)>,
     next_nudge: Mono,
     /// When this replica asks for the end of the log, if its trees are still torn then.
@@ -523,7 +523,7 @@ impl Replica {
 
     /// Two replicas that cannot reach each other would take turns to outbid, and between sites no
     /// ballot would last long enough. So the loser leaves the winner the time for one request.
-    /// Meanwhile its requests move on to the replica that has told it, which may reach both.
+    /// Meanwhile its requests move on to the sender of `Outbid`, which may reach both.
     #[cold]
     fn on_outbid(&mut self, env: &Env<'_, '_>, from: NodeId, by: Ballot) {
         (self.highest, self.following_since) = (by, env.now());

@@ -58,7 +58,7 @@ pub(crate) fn amend_census(
     );
 }
 
-/// Whether a read of a bucket is under way. It would look for its keys where they no longer are.
+/// Whether a read of a bucket is under way. It could miss the keys that are moved meanwhile.
 fn is_read(cx: &Context<'_>, bucket: BucketId) -> bool {
     let mut buckets = (cx.operations.iter().map(ReadOp::bucket))
         .chain(cx.operations.iter().map(ScanOp::bucket))

@@ -76,7 +76,8 @@ pub(crate) struct Evictor {
     degraded_until: Mono,
     /// Whether there is pressure and no key that could be evicted.
     is_stuck: bool,
-    /// Whether a write has waited in vain beside a full disk. None waits until that changes.
+    /// Whether a write has waited in vain while the disk was full. No further write waits until the
+    /// disk has room or an eviction begins.
     is_futile: bool,
     /// Until when evictions count as making progress.
     working_until: Mono,
