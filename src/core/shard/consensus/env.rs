@@ -146,7 +146,15 @@ impl Env<'_, '_> {
     /// Reads a key with its full context. Without `needs_value` the payloads are left out, which
     /// usually saves the read from disk.
     pub(super) fn fetch(&mut self, key: &Key, needs_value: bool) -> Fetch<Object> {
-        let full_up_to = if needs_value { u32::MAX } else { 0 };
+        self.fetch_up_to(key, if needs_value { u32::MAX } else { 0 })
+    }
+
+    /// Like `fetch` without the value, but always with the timestamp, which the index lacks.
+    pub(super) fn fetch_outline(&mut self, key: &Key) -> Fetch<Object> {
+        self.fetch_up_to(key, serve::OUTLINE_ONLY)
+    }
+
+    fn fetch_up_to(&mut self, key: &Key, full_up_to: u32) -> Fetch<Object> {
         match serve::read_local(self.cx, self.partition, key, full_up_to, true) {
             Local::Answer(ReadAnswer::Object(object), _) => Fetch::Found(object),
             Local::Answer(..) => Fetch::Corrupt,

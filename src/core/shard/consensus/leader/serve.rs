@@ -52,7 +52,7 @@ impl Leader {
             state = self.read_locally(env, replica, round, read)?;
         }
         if let RoundState::ReadingMajority(round, read) = state {
-            state = self.read_majority(env, round, read);
+            state = self.read_majority(env, replica, round, read)?;
         }
         if let RoundState::Ready(round, check) = state {
             state = self.evaluate(env, replica, parent, round, check);
@@ -205,18 +205,22 @@ impl Leader {
     fn read_majority(
         &mut self,
         env: &mut Env<'_, '_>,
+        replica: &mut Replica,
         mut round: Box<Round>,
         mut read: Box<MajorityRead>,
-    ) -> RoundState {
+    ) -> Result<RoundState, Resign> {
         let has_queue = self.requests.front().is_some();
         if read.has_enough_answers(env, &self.proposer.term, &round.waiters)
             && read.check_sites(env, self.proposer.term.ballot, &mut round.waiters, has_queue)
-            && read.finish(env, &mut self.proposer, &mut round.snapshot)
         {
-            RoundState::Ready(round, Check::Majority(read))
-        } else {
-            RoundState::ReadingMajority(round, read)
+            if let Some(again) = round.reread_for_timestamps(&read) {
+                return self.read_locally(env, replica, round, again);
+            }
+            if read.finish(env, &mut self.proposer, &mut round.snapshot) {
+                return Ok(RoundState::Ready(round, Check::Majority(read)));
+            }
         }
+        Ok(RoundState::ReadingMajority(round, read))
     }
 
     /// Runs the requests of a round, and proposes their writes as the entry after `parent`.

@@ -2,8 +2,8 @@
 
 use super::{count, counter, increment, pass, upgraded_world, value};
 use crate::api::{
-    Attempt, BatchKind, Consistency, Expiry, Item, Op, Outcome, Reply, Request, RequestId,
-    WriteContext,
+    Attempt, BatchKind, Command, Condition, Consistency, Expiry, Item, Op, Outcome, Reply, Request,
+    RequestId, WriteContext,
 };
 use crate::shard::tests::harness::world::{delete, put};
 
@@ -123,4 +123,23 @@ fn a_batch_that_the_log_has_replaced_is_not_applied_by_a_second_leader() {
         world.cut.clear();
         assert_eq!(value(&mut world, 2).as_deref(), Some("8"), "node {lost}, {events} events");
     }
+}
+
+/// The leader knows its value from the index alone, and the others hold an older, expired sibling.
+#[test]
+fn a_delete_through_the_log_reports_a_value_that_is_newer_than_an_expired_sibling() {
+    let mut world = upgraded_world(1);
+    world.loses_syncs = true;
+    world.cut.extend([(0, 1), (0, 2)]);
+    let (old, context, expiry) = ("old".into(), WriteContext::Known, Expiry::After(20));
+    let expiring = Request::new(Op::Put { key: counter(), value: old, context, expiry });
+    assert!(world.call(1, expiring).has_written());
+    let lasting = put(&counter(), "new", WriteContext::Known);
+    assert!(world.call(0, Request { level: Consistency::One, ..lasting }).has_written());
+    pass(&mut world, 30);
+    world.cut.clear();
+    let command = Command::Delete { key: counter(), condition: Condition::Always };
+    let reply = world.call(0, Request::new(Op::Conditional(Box::new(command))));
+    assert!(matches!(&reply, Reply::Written(it) if it.existed), "{reply:?}");
+    assert_eq!([value(&mut world, 0), value(&mut world, 1)], [None, None]);
 }

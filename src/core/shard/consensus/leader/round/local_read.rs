@@ -67,7 +67,7 @@ impl LocalRead {
                 if self.bytes > 2 * ANSWER_BYTES_MAX {
                     return Err(ReadStop::Refused(count, commands::answer_too_long()));
                 }
-                let object = match fetch(env, key, round.wants_value(key)) {
+                let object = match fetch(env, key, round) {
                     Fetch::Found(object) => object,
                     Fetch::Corrupt if env.quorums.is_single() => {
                         round.corrupt.insert(key.clone());
@@ -101,8 +101,13 @@ fn on_corrupt(env: &mut Env<'_, '_>, (index, job): (usize, &Job), key: &Key) -> 
 }
 
 /// Reads a key. Siblings are always read with their values, because some may be written back.
-fn fetch(env: &mut Env<'_, '_>, key: &Key, needs_value: bool) -> Fetch<Object> {
-    let fetched = env.fetch(key, needs_value);
+fn fetch(env: &mut Env<'_, '_>, key: &Key, round: &Round) -> Fetch<Object> {
+    let needs_value = round.wants_value(key);
+    let fetched = if round.needs_timestamps && !needs_value {
+        env.fetch_outline(key)
+    } else {
+        env.fetch(key, needs_value)
+    };
     let has_siblings = matches!(&fetched, Fetch::Found(object) if object.entries.len() > 1);
     if has_siblings && !needs_value { env.fetch(key, true) } else { fetched }
 }

@@ -162,6 +162,17 @@ impl MajorityRead {
         self.answers.values().fold(own.clone(), |merged, theirs| reconcile(&merged, &theirs[index]))
     }
 
+    /// Whether the first read shows a sibling of a stand-in (`Object::of_event`).
+    pub(super) fn meets_stand_in(&self, snapshot: &Snapshot) -> bool {
+        let has_sibling = |(index, (_, own)): (usize, (&Key, &Object))| {
+            let [Entry { dot, hlc: Hlc(0), .. }] = own.entries[..] else { return false };
+            let mut copies = self.answers.values().map(|objects| &objects[index]);
+            copies.clone().flat_map(Object::dots).any(|other| !own.ctx.covers(other))
+                && !copies.any(|copy| copy.supersedes(dot))
+        };
+        self.included.is_some() && snapshot.objects.iter().enumerate().any(has_sibling)
+    }
+
     /// Whether a quorum has answered. If a request wants more replicas, they are awaited briefly.
     pub(crate) fn has_enough_answers(
         &self,

@@ -52,6 +52,8 @@ pub(super) struct Round {
     pub(super) waiters: Vec<Waiter>,
     /// The keys whose values are needed, and not only their versions; `None` if all are.
     wanted: Option<BTreeSet<Key>>,
+    /// Whether the keys are read again, because the index alone could not rank a version.
+    needs_timestamps: bool,
     pub(super) snapshot: Snapshot,
     /// Keys whose only copy is corrupt.
     corrupt: BTreeSet<Key>,
@@ -166,6 +168,16 @@ impl Round {
         let mut round = Box::<Self>::default();
         (round.waiters, round.wanted) = (waiters, wanted);
         round
+    }
+
+    /// Begins the local read again, if `read` has found a sibling of a version that the leader took
+    /// from the index. Without its timestamp, that version would lose against any other.
+    pub(super) fn reread_for_timestamps(&mut self, read: &MajorityRead) -> Option<LocalRead> {
+        if self.wanted.is_none() || self.needs_timestamps || !read.meets_stand_in(&self.snapshot) {
+            return None;
+        }
+        (self.snapshot, self.needs_timestamps) = (Snapshot::default(), true);
+        Some(LocalRead::new(&self.waiters))
     }
 
     fn wants_value(&self, key: &Key) -> bool {
