@@ -10,7 +10,12 @@ use crate::api::{
 use crate::causality::{ActorExt, Object};
 use crate::cluster::{Layout, LayoutExt};
 use crate::hash::Key;
+use crate::limits::READ_TIMEOUT_MS;
 use crate::shard::Ledger;
+
+/// The timeout of the reads if a replica has not answered, in milliseconds. The wait for it may
+/// have taken the longest default timeout, and the reply must still come before a client gives up.
+const SHORT_TIMEOUT_MS: u32 = 400;
 
 /// What the layout says about the key of an EXPLAIN.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,12 +52,18 @@ impl FollowUp {
         if key.is_none() && ledger.is_none() {
             return Err(reply);
         }
+        let is_complete = explained.replicas.iter().all(|replica| replica.holds.is_some());
+        let timeout_ms = if is_complete { READ_TIMEOUT_MS } else { SHORT_TIMEOUT_MS };
         // The key has its place among the replies even if it is not read.
         let skipped = key.is_none().then_some(Reply::Internal(InternalReply::Ack));
         let mut replies = vec![Some(*reply), skipped];
         replies.extend(ledger.is_some().then_some(None));
         let sent = if key.is_some() { 1 } else { 2 };
-        let get = |key| Request { level: Consistency::One, ..Request::new(Op::Get { key }) };
+        let get = |key| {
+            let mut request = Request { level: Consistency::One, ..Request::new(Op::Get { key }) };
+            request.set_timeout(Some(timeout_ms), READ_TIMEOUT_MS);
+            request
+        };
         let requests: Vec<Request> = key.into_iter().chain(ledger).map(get).collect();
         let missing = requests.len();
         Ok(Box::new(Many { sent, ..Many::new(requests, replies, missing) }))
@@ -99,7 +110,10 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
+    use crate::api::{Holding, Replica};
+    use crate::causality::NodeId;
     use crate::hash::PartitionId;
+    use crate::limits::DISTANT_TIMEOUT_MS_MAX;
     use crate::time::Mono;
     use crate::wire::Connection;
     use crate::wire::testing::World;
@@ -114,6 +128,20 @@ mod tests {
         let mut out = BytesMut::new();
         world.encode_on(&mut connection, call, &mut out);
         String::from_utf8(out.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn the_reads_do_not_double_the_wait_for_a_distant_replica() {
+        let timeout_ms = |holds| {
+            let replicas = vec![Replica { node: NodeId([1; 16]), name: "n1".into(), holds }];
+            let (key, partition) = (Key::plain("key"), PartitionId(3));
+            let explained = Explained { key, slot: 0, partition, epoch: 1, replicas };
+            let follow_up = FollowUp { is_convergent: true, partitions: 8 };
+            let reads = follow_up.after(Box::new(Reply::Explained(explained))).unwrap().requests;
+            reads.map(|read| read.initial_timeout_ms(400)).max().unwrap()
+        };
+        assert_eq!(timeout_ms(Some(Holding::Unknown)), READ_TIMEOUT_MS);
+        assert!(DISTANT_TIMEOUT_MS_MAX + timeout_ms(None) < 4_000, "the client's timeout");
     }
 
     #[test]
