@@ -176,7 +176,9 @@ impl Sent {
                     step_us(io.env) <= FAST_STEP_US && io.env.options.log.extras.flooders == 0;
                 let lacks_function = error.starts_with("ERR Function not found")
                     && matches!(operation.form, Form::Function { loads: false, .. });
-                if error.starts_with("CROSSSLOT")
+                // A restored directory can take even a removed node back to before the upgrade.
+                let is_upgraded = self.nodes.last().is_none_or(|&via| !io.hosts[via].has_old_level);
+                if error.starts_with("CROSSSLOT") && is_upgraded
                     || lacks_function
                     || is_fast && is_calm_since(io, self.began_us)
                 {
