@@ -216,7 +216,7 @@ def draw_chart(path: Path, periods: list[Period], samples: list[Sample]) -> None
     axes.set(xlabel="seconds", xlim=(0, len(seconds)), ylabel="latency (ms)", yscale="log")
     axes.yaxis.set_major_formatter("{x:g}")
     figure.legend(loc="outside lower center", ncols=2, frameon=False)
-    figure.savefig(path)
+    figure.savefig(path, bbox_inches="tight")
 
 
 def run_steps(cluster: Cluster, is_cold: bool) -> list[Period]:
