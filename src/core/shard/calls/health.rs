@@ -30,6 +30,8 @@ pub(crate) struct NodeHealth {
     /// A recent put, and when it was first seen waiting for the disk.
     probe: (Seq, Mono),
     was_stalled: bool,
+    /// Whether no more writes can wait for the disk (`dispatch/disk_queue.rs`).
+    pub(crate) is_disk_queue_full: bool,
     pub(crate) is_stopping: bool,
     /// The bytes that catch-ups may store without room.
     pub(crate) reserve_bytes: usize,
@@ -155,9 +157,9 @@ impl Context<'_> {
     }
 
     /// Whether the disk hangs, and undurable puts take more than `shares` times their share of
-    /// memory.
+    /// memory. A full queue counts as a hang, because fast peers fill it before a stall is noticed.
     pub(crate) fn hangs_with(&self, shares: usize) -> bool {
-        self.is(Condition::Stalled)
+        (self.health.is_disk_queue_full || self.is(Condition::Stalled))
             && self.table.undurable_bytes() / shares > self.memory.undurable_bytes()
     }
 

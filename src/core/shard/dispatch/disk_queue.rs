@@ -132,6 +132,11 @@ impl DiskQueue {
         self.bytes == 0
     }
 
+    /// Whether further writes go on to their handlers. On a single node, the oldest one does.
+    pub(super) fn is_full(&self, cx: &Context<'_>) -> bool {
+        self.bytes >= capacity(cx.memory.0) && !is_alone(cx)
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes
     }
@@ -142,7 +147,7 @@ impl DiskQueue {
         if matches!(request.op, Op::Get { .. }) || self.is_empty() && has_room(cx) {
             return None;
         }
-        Cost::of_request(request).filter(|_| self.bytes < capacity(cx.memory.0) || is_alone(cx))
+        Cost::of_request(request).filter(|_| !self.is_full(cx))
     }
 
     /// The cost of a message, if it has to wait.
@@ -151,7 +156,7 @@ impl DiskQueue {
         if self.is_empty() && has_room(cx) {
             return None;
         }
-        Cost::of_message(message).filter(|_| self.bytes < capacity(cx.memory.0) || is_alone(cx))
+        Cost::of_message(message).filter(|_| !self.is_full(cx))
     }
 
     #[cold]

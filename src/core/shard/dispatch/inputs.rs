@@ -170,7 +170,10 @@ impl Features {
     /// Lets writes go on that have waited for the disk.
     #[cold]
     fn run_disk_queue(&mut self, cx: &mut Context<'_>) {
-        while let Some(write) = self.disk_queue.pop(cx) {
+        loop {
+            let write = self.disk_queue.pop(cx);
+            cx.health.is_disk_queue_full = self.disk_queue.is_full(cx);
+            let Some(write) = write else { return };
             match write {
                 Write::Client(ticket, request) => {
                     if let Some(request) = self.evictor.admit(cx, ticket, request) {

@@ -4,6 +4,7 @@ use super::harness::world::{Faults, World, get, put};
 use crate::api::{Consistency, Fault, Reply, Request, WriteContext};
 use crate::hash::Key;
 use crate::limits::{BACKPRESSURE_MS_MAX, DISK_QUEUE_BYTES_MAX};
+use crate::shard::MemoryBudget;
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
 
@@ -73,4 +74,24 @@ fn a_long_queue_pauses_the_links_briefly_and_a_full_one_refuses() {
     world.run_until(world.now.mono.plus_ms(10));
     assert!(matches!(world.replies[&oldest], Reply::Fault(Fault::Overloaded { .. })));
     assert!(!world.replies.contains_key(&newest), "it has overtaken the others");
+}
+
+#[test]
+fn a_replica_with_a_full_queue_keeps_its_memory_budget_before_it_notices_a_stall() {
+    let mut world = World::new(1, 3, 1, 3, 1, CALM);
+    world.nodes[0].units[0].shard.fit_memory(MemoryBudget(32 << 20));
+    world.table(0, &key()).undurable_extra = 8 << 20;
+    let keys: Vec<Key> = (0..12).map(|number| Key::plain(number.to_string())).collect();
+    let stored = |world: &mut World| {
+        keys.iter().filter(|key| !world.table(0, key).holds(key).is_void()).count()
+    };
+    for key in &keys {
+        let write = world.ask(1, 0, put(key, vec![0; 1 << 20], WriteContext::Known));
+        world.run_until(world.now.mono.plus_ms(10));
+        assert!(matches!(world.replies[&write], Reply::Written(_)));
+    }
+    assert_eq!(stored(&mut world), 0);
+    world.table(0, &key()).undurable_extra = 0;
+    world.run_until(world.now.mono.plus_ms(10_000));
+    assert_eq!(stored(&mut world), keys.len());
 }
