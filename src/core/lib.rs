@@ -26,6 +26,7 @@ mod fuzz;
 pub mod hash;
 pub mod legacy;
 pub mod limits;
+pub mod marks;
 pub mod ordering;
 pub mod planted;
 pub mod prefetch;
@@ -37,8 +38,6 @@ pub mod cluster;
 pub mod config;
 #[cfg(feature = "node")]
 pub mod invariants;
-#[cfg(feature = "node")]
-pub mod marks;
 #[cfg(feature = "node")]
 pub mod redis;
 #[cfg(feature = "node")]
