@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::FIRST_PAGE;
-use super::page::Page;
+use super::page::{Child, Page};
 use crate::api::collection::Tree;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +17,14 @@ pub(super) struct LoadedPages {
 pub(super) struct Loaded {
     pub(super) page: Page,
     pub(super) is_changed: bool,
+}
+
+impl Loaded {
+    /// Whether a parent describes this page. A damaged tree can name one page in several places.
+    #[inline]
+    pub(super) fn fits(&self, child: Child, level: u8) -> bool {
+        self.is_changed || self.page.level == level && self.page.pairs() == child.pairs
+    }
 }
 
 impl LoadedPages {

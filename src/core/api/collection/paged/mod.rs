@@ -301,7 +301,7 @@ impl Paged {
             let Some(level) = page.level.checked_sub(1) else { return Ok(path) };
             let child = page.child(index);
             number = child.number;
-            if let Some(loaded) = self.pages.below.get(&number) {
+            if let Some(loaded) = self.pages.below.get(&number).filter(|it| it.fits(child, level)) {
                 page = &loaded.page;
                 continue;
             }
@@ -338,8 +338,11 @@ impl Paged {
 
     /// Loads a page of this level, and checks it against what its parent says.
     fn load(&mut self, source: &mut PageSource<'_>, child: Child, level: u8) -> Result<(), Miss> {
-        if self.pages.below.contains_key(&child.number) {
-            return Ok(());
+        if let Some(loaded) = self.pages.below.get(&child.number) {
+            return if loaded.fits(child, level) { Ok(()) } else { Err(Miss::Damaged) };
+        }
+        if child.number < FIRST_PAGE {
+            return Err(Miss::Damaged);
         }
         let stored = source(PageId { generation: self.head.generation, number: child.number })?;
         let (page, version) = stored.as_ref().and_then(StoredPage::node).ok_or(Miss::Damaged)?;

@@ -253,3 +253,21 @@ fn reading_a_collection_whose_keys_are_out_of_order_comes_to_an_end() {
         assert!(parts <= keys.len(), "{keys}");
     }
 }
+
+/// The fuzzer found such a collection in a backup.
+#[test]
+fn a_tree_that_names_one_page_with_two_sizes_is_damaged() {
+    let (mut pages, mut list) = (Pages::default(), Paged::open(Kind::List, "".into(), PAGE_BYTES));
+    for rank in 0..12 {
+        list.insert_at(&mut pages.source(), Tree(0), (rank, (b"", &[b'v'; 16]))).unwrap();
+    }
+    let mut list = Paged::open(Kind::List, pages.store(list), PAGE_BYTES);
+    list.load_root(&mut pages.source(), Tree(0)).unwrap();
+    let root = list.pages.root(Tree(0));
+    let first = root.child(0);
+    root.insert_child(1, b"", Child { pairs: first.pairs + 1, ..first });
+    list.head.lengths[0] = root.pairs();
+    let source = &mut pages.source();
+    assert_eq!(list.range(source, Tree(0), 0..usize::MAX), Err(Miss::Damaged));
+    assert_eq!(list.get(source, Tree(0), Place::Rank(first.pairs)), Err(Miss::Damaged));
+}
