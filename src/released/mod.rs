@@ -1,7 +1,6 @@
 //! The released Rust interface: one file for each module of `peerage`.
 //!
 //! Items are exported by name, so that what the inner crates make public for each other stays out.
-//! `tests/released/public_items.txt` lists the result.
 //!
 //! Some released identifiers keep older words:
 //!

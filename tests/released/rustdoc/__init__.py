@@ -1,1 +1,0 @@
-"""Turns the rustdoc JSON of a workspace into a list of public items."""
