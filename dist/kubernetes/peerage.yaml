@@ -75,7 +75,7 @@ spec:
                     app.kubernetes.io/name: peerage
       containers:
         - name: peerage
-          image: peerage:0.1.5
+          image: peerage:0.1.6
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -23,7 +23,7 @@ from .results import NOTHING_SEEN, Conflict, Siblings, Version, Written
 from .search import Hit, Hits
 from .typed import TypedValue
 
-__version__ = "0.1.5"
+__version__ = "0.1.6"
 
 __all__ = [
     "NOTHING_SEEN",
