@@ -16,6 +16,7 @@
 //! | `json_lines` | the lines that export writes and import reads |
 //! | `parts` | collections that are larger than one request |
 //! | `pages`, `client` | the replies to scans; requests, their levels and their retries |
+//! | `output_file` | the one way in which a command writes a file |
 //! | `host` | the interfaces to files, time, randomness, other servers and the user |
 //! | `failure`, `text`, `spreadsheet` | errors, and the formatting of text |
 
@@ -26,6 +27,7 @@ pub(crate) mod failure;
 pub(crate) mod host;
 pub(crate) mod import;
 pub(crate) mod json_lines;
+pub(crate) mod output_file;
 pub(crate) mod pages;
 pub(crate) mod parts;
 pub(crate) mod restore;

@@ -66,7 +66,7 @@ pub(crate) fn replace(
     }
     let target = host.files.resolve(path).map_err(cannot)?;
     let part = target.with_added_extension("part");
-    let file = host.files.open(&part, Access::Exclusive).map_err(|error| {
+    let file = host.files.open(&part, Access::Draft { mode: 0o600 }).map_err(|error| {
         let is_busy = error.kind() == io::ErrorKind::WouldBlock;
         cannot(if is_busy { io::Error::other("another backup is writing it") } else { error })
     })?;

@@ -22,13 +22,16 @@ pub(crate) trait Files: Debug + Send + Sync {
     /// `None` if the path is missing or inaccessible.
     fn kind(&self, path: &Path) -> Option<FileKind>;
 
-    /// The absolute path, with its links resolved if it exists.
+    /// Whether the path names a pipe, a character device or an open descriptor.
+    fn is_stream(&self, path: &Path) -> bool;
+
+    /// The absolute path of the file that `path` names or links to, which need not exist.
     fn resolve(&self, path: &Path) -> io::Result<PathBuf>;
 
     /// The names in a folder that are UTF-8, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
 
-    /// Creates a folder and its missing parents, which only their owner can read.
+    /// Creates a folder and its missing parents durably. Only their owner can read them.
     fn create_folder(&self, folder: &Path) -> io::Result<()>;
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
@@ -41,17 +44,23 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn copy_permissions(&self, from: &Path, to: &Path) -> io::Result<()>;
 }
 
-/// How a file is opened. All ways but the first two create the file or empty it.
+/// How a file is opened. Commands write their files through `output_file`, and not directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
     Overwrite,
     Write,
-    /// Only its owner can read a new file.
+    /// Appends to what [`Files::is_stream`] accepts.
+    Stream,
+    /// Creates the file or empties it. Only its owner can read a new file.
     Private,
-    /// Private, and locked until it is closed. A file that is locked already stays as it is, and
+    /// Creates the file if it is missing, and locks it until it is closed. If it is locked already,
     /// the error is [`io::ErrorKind::WouldBlock`].
-    Exclusive,
+    Lock,
+    /// Like `Lock`, but the file is always new: one that nobody has locked is deleted first.
+    Draft {
+        mode: u32,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +91,11 @@ pub(crate) trait Handle: Send {
     fn truncate(&self, bytes: u64) -> io::Result<()>;
 
     fn sync(&self) -> io::Result<()>;
+
+    /// Takes the owner, group and permissions of the file `former`, if that exists. Unless
+    /// `is_required`, it does so only for a file of the same owner, and never opens a private file
+    /// to everyone.
+    fn keep_access_of(&self, former: &Path, is_required: bool) -> io::Result<()>;
 }
 
 /// An open file: a [`Handle`] with the standard traits for I/O.

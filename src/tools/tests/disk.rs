@@ -55,7 +55,7 @@ struct OpenFile {
 
 impl Disk {
     pub(super) fn put(&self, path: &str, bytes: &[u8]) {
-        self.open(Path::new(path), Access::Write).unwrap().write_all(bytes).unwrap();
+        self.open(Path::new(path), Access::Private).unwrap().write_all(bytes).unwrap();
     }
 
     pub(super) fn get(&self, path: &str) -> Option<Vec<u8>> {
@@ -193,6 +193,10 @@ impl Files for Disk {
         Some(if name == path { FileKind::Regular { bytes } } else { FileKind::Folder })
     }
 
+    fn is_stream(&self, _: &Path) -> bool {
+        false
+    }
+
     fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(path.to_owned())
     }
@@ -278,6 +282,10 @@ impl Handle for OpenFile {
         let mut state = self.disk.change()?;
         let inode = &mut state.inodes[self.inode];
         inode.synced_bytes.clone_from(&inode.bytes);
+        Ok(())
+    }
+
+    fn keep_access_of(&self, _: &Path, _: bool) -> io::Result<()> {
         Ok(())
     }
 }

@@ -45,7 +45,7 @@ pub(super) struct Draft {
 impl<'a> Keeper<'a> {
     pub(super) fn lock(host: &Host, folder: &Path) -> io::Result<File> {
         host.files.create_folder(folder)?;
-        host.files.open(&folder.join(LOCK), Access::Exclusive)
+        host.files.open(&folder.join(LOCK), Access::Lock)
     }
 
     /// Completes or removes what an interrupted run has left.
