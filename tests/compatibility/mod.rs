@@ -4,6 +4,7 @@
 //! `tests/fixtures/record.py` made them. The addresses in their layouts lead nowhere, so the nodes
 //! find one another through their seeds.
 
+mod release_6cd6913d;
 mod release_7550ea5;
 mod release_93ecfef;
 mod release_afe88a1;
@@ -59,19 +60,24 @@ fn fixture_nodes(release: &str, fixture: &str, count: usize) -> Vec<Node> {
     nodes
 }
 
+/// Starts the nodes, and waits until each serves.
+fn start_all(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(Node::start);
+    nodes.iter().for_each(Node::wait_ready);
+}
+
 /// Starts the nodes of a fixture of the first release.
 pub(crate) fn start_fixture(fixture: &str, count: usize) -> Vec<Node> {
     let mut nodes = fixture_nodes("e919b45", fixture, count);
-    nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    start_all(&mut nodes);
     nodes
 }
 
-/// A new single node into which the backup of a release has been restored.
-fn restore_backup(release: &str) -> Node {
+/// A new single node into which a backup of a release has been restored.
+fn restore_backup(release: &str, name: &str) -> Node {
     let folder = folder();
     let path = folder.path().join("backup");
-    std::fs::write(&path, &recorded_files(release, "backup")[0].1).unwrap();
+    std::fs::write(&path, &recorded_files(release, name)[0].1).unwrap();
     let node = Node::cluster(1, &["--partitions", "16"]).remove(0);
     succeed(&node, &format!("backup restore {} --yes", path.display()));
     node
@@ -162,6 +168,22 @@ fn assert_level_2_data(node: &Node) {
     assert_eq!(found["hits"][0]["key"], "note", "{found}");
 }
 
+/// Checks the policy of each bucket against a list that the release gave. A bucket whose level was
+/// a default of that release follows the present default, which is not checked here.
+fn assert_policies(node: &Node, recorded: &str) {
+    let recorded: Vec<Value> = serde_json::from_str(recorded).unwrap();
+    let reply = call(node, &json!({"cmd": "BUCKETS"}));
+    let buckets = reply["buckets"].as_array().unwrap();
+    assert_eq!(buckets.len(), recorded.len(), "{reply}");
+    for expected in recorded {
+        let bucket = buckets.iter().find(|it| it["name"] == expected["name"]).unwrap();
+        for (field, value) in expected.as_object().unwrap() {
+            let is_default = field == "level" && (value == "sloppy" || value == "local");
+            assert!(is_default || &bucket[field] == value, "{field} of {bucket} was {value}");
+        }
+    }
+}
+
 /// Retries the recorded requests that had an id. Run anew, each would return something else.
 fn assert_first_results(node: &Node) {
     assert_eq!(in_database_1(node, Some("34"), &[&[b"SADD", b"set", b"x", b"y"]]).int(), 2);
@@ -206,8 +228,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
     for mode in ["masterless", "primary-secondary"] {
         let mut nodes = fixture_nodes("ba1197c", mode, 3);
         // The last write went through n1. As followers, the others have it only as a vote.
-        nodes[1..].iter_mut().for_each(Node::start);
-        nodes[1..].iter().for_each(Node::wait_ready);
+        start_all(&mut nodes[1..]);
         assert_eq!(in_database_1(&nodes[1], None, &[&[b"INCRBY", b"last", b"0"]]).int(), 5);
         nodes[0].start();
         nodes[0].wait_ready();
@@ -234,7 +255,7 @@ fn directories_of_the_second_release_open_whole_before_and_after_the_upgrade() {
 
 #[test]
 fn a_backup_of_the_second_release_restores_whole() {
-    let node = &restore_backup("ba1197c");
+    let node = &restore_backup("ba1197c", "backup");
     assert_recorded_data(node);
     assert_level_2_data(node);
 }

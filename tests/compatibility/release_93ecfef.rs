@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
-    fixture_nodes, flatten, in_database_1, log_format, restore_backup, words,
+    fixture_nodes, flatten, in_database_1, log_format, restore_backup, start_all, words,
 };
 use crate::harness::load::{self, Load};
 use crate::harness::{Node, cli, now, skip_if_small, wait_for};
@@ -18,8 +18,7 @@ const RELEASE: &str = "93ecfef";
 
 fn start(fixture: &str) -> Vec<Node> {
     let mut nodes = fixture_nodes(RELEASE, fixture, 3);
-    nodes.iter_mut().for_each(Node::start);
-    nodes.iter().for_each(Node::wait_ready);
+    start_all(&mut nodes);
     nodes
 }
 
@@ -34,7 +33,7 @@ fn numbered_elements() -> Vec<String> {
 }
 
 /// The strings and numbers in the reply to a Redis command in a bucket.
-fn words_in(node: &Node, bucket: &str, line: &str) -> Vec<String> {
+pub(super) fn words_in(node: &Node, bucket: &str, line: &str) -> Vec<String> {
     let mut client = node.resp();
     client.say(&format!("KV.BUCKET {bucket}"));
     flatten(&client.say_with_retries(line))
@@ -147,8 +146,7 @@ fn directories_with_patches_and_chunks_open_whole() {
 #[test]
 fn secondaries_recover_an_acknowledged_write_from_their_open_votes() {
     let mut nodes = fixture_nodes(RELEASE, "primary-secondary", 3);
-    nodes[1..].iter_mut().for_each(Node::start);
-    nodes[1..].iter().for_each(Node::wait_ready);
+    start_all(&mut nodes[1..]);
     assert_eq!(words(&nodes[1], "GET open"), ["only a vote"]);
     nodes[0].start();
     nodes[0].wait_ready();
@@ -189,7 +187,7 @@ fn a_standalone_cluster_keeps_its_mode_and_finishes_its_conversion() {
 
 #[test]
 fn a_backup_restores_whole() {
-    assert_masterless_data(&restore_backup(RELEASE));
+    assert_masterless_data(&restore_backup(RELEASE, "backup"));
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! What release afe88a1 stored at feature level 3: paged collections, stream groups, sites, bucket
 //! policies, a search index, a backup and a feed cursor.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
-    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_recorded_data, call,
-    fixture_nodes, log_format, recorded_text, restore_backup, words,
+    assert_feed_resumes, assert_first_results, assert_level_2_data, assert_policies,
+    assert_recorded_data, call, fixture_nodes, log_format, recorded_text, restore_backup,
+    start_all, words,
 };
 use crate::harness::{Node, wait_for};
 use crate::membership::tools::{assert_verified, member, succeed};
@@ -14,8 +15,8 @@ const RELEASE: &str = "afe88a1";
 /// The site of each node of the fixture `sites`.
 const SITES: [&str; 3] = ["eu", "eu", "us"];
 
-fn start_sites() -> Vec<Node> {
-    let mut nodes = fixture_nodes(RELEASE, "sites", SITES.len());
+pub(super) fn start_sites(release: &str) -> Vec<Node> {
+    let mut nodes = fixture_nodes(release, "sites", SITES.len());
     for (node, site) in nodes.iter_mut().zip(SITES) {
         assert!(node.data.join("index/checkpoint").exists());
         node.options(&["--site", site]);
@@ -23,11 +24,6 @@ fn start_sites() -> Vec<Node> {
     }
     nodes.iter().for_each(Node::wait_ready);
     nodes
-}
-
-/// The buckets of the fixture `sites`, as the release listed them.
-fn recorded_buckets() -> Vec<Value> {
-    serde_json::from_str(&recorded_text(RELEASE, "buckets.json")).unwrap()
 }
 
 fn assert_collections(node: &Node) {
@@ -64,24 +60,15 @@ fn assert_search(node: &Node) {
 }
 
 /// Checks what the recording wrote in both modes.
-fn assert_all_levels(node: &Node) {
+pub(super) fn assert_all_levels(node: &Node) {
     assert_recorded_data(node);
     assert_level_2_data(node);
     assert_collections(node);
     assert_search(node);
 }
 
-/// Checks the policies of the masterless cluster, and the data that depends on them.
-fn assert_buckets(node: &Node, recorded: &[Value]) {
-    let reply = call(node, &json!({"cmd": "BUCKETS"}));
-    let buckets = reply["buckets"].as_array().unwrap();
-    assert_eq!(buckets.len(), recorded.len(), "{reply}");
-    for expected in recorded {
-        let bucket = buckets.iter().find(|it| it["name"] == expected["name"]).unwrap();
-        for (field, value) in expected.as_object().unwrap() {
-            assert_eq!(&bucket[field], value, "{field} of {bucket}");
-        }
-    }
+/// Checks the data that depends on the policies of the fixture `sites`.
+pub(super) fn assert_bucket_data(node: &Node) {
     let get = |bucket: &str, key: &str| {
         let request = json!({"cmd": "GET", "bucket": bucket, "key": key, "siblings": false});
         call(node, &request)["value"].clone()
@@ -97,11 +84,12 @@ fn assert_buckets(node: &Node, recorded: &[Value]) {
 
 #[test]
 fn directories_of_two_sites_open_whole_with_their_search_indexes() {
-    let nodes = start_sites();
+    let nodes = start_sites(RELEASE);
     for (node, site) in nodes.iter().zip(SITES) {
         assert_all_levels(node);
         assert_first_results(node);
-        assert_buckets(node, &recorded_buckets());
+        assert_policies(node, &recorded_text(RELEASE, "buckets.json"));
+        assert_bucket_data(node);
         let status = node.status();
         assert_eq!(member(&status, &node.name)["site"], site);
         assert_eq!(status["feature_level"], 3);
@@ -121,8 +109,7 @@ fn directories_of_two_sites_open_whole_with_their_search_indexes() {
 fn directories_of_a_killed_primary_and_its_secondaries_open_whole() {
     let mut nodes = fixture_nodes(RELEASE, "primary-secondary", 3);
     // The secondaries must recover the last write without the primary.
-    nodes[1..].iter_mut().for_each(Node::start);
-    nodes[1..].iter().for_each(Node::wait_ready);
+    start_all(&mut nodes[1..]);
     assert_eq!(words(&nodes[1], "INCRBY last 0"), ["5"]);
     nodes[0].start();
     nodes[0].wait_ready();
@@ -136,12 +123,13 @@ fn directories_of_a_killed_primary_and_its_secondaries_open_whole() {
 
 #[test]
 fn a_backup_restores_whole() {
-    let node = restore_backup(RELEASE);
+    let node = restore_backup(RELEASE, "backup");
     assert_all_levels(&node);
-    assert_buckets(&node, &recorded_buckets());
+    assert_policies(&node, &recorded_text(RELEASE, "buckets.json"));
+    assert_bucket_data(&node);
 }
 
 #[test]
 fn a_consumer_that_resumes_from_its_cursor_ends_equal_to_the_store() {
-    assert_feed_resumes(RELEASE, &start_sites()[0]);
+    assert_feed_resumes(RELEASE, &start_sites(RELEASE)[0]);
 }
