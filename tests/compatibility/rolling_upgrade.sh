@@ -25,7 +25,7 @@ build() { # build RELEASE: sets PEERAGE_OLD
 
 if [ $# = 0 ]; then
     PEERAGE_OLD='' bash "$0" e919b45
-    for release in ba1197c afe88a1 93ecfef 7550ea5; do
+    for release in ba1197c afe88a1 93ecfef 7550ea5 6cd6913d; do
         PEERAGE_OLD='' bash "$0" "$release" masterless
         PEERAGE_OLD='' bash "$0" "$release" primary-secondary
     done
@@ -38,7 +38,8 @@ ba1197c) old_level=2 ;;
 afe88a1) old_level=3 ;;
 93ecfef) old_level=4 ;;
 7550ea5) old_level=5 ;;
-*) fail "no release $release; there are e919b45, ba1197c, afe88a1, 93ecfef and 7550ea5" ;;
+6cd6913d) old_level=6 ;;
+*) fail "no release $release; there are e919b45, ba1197c, afe88a1, 93ecfef, 7550ea5 and 6cd6913d" ;;
 esac
 [ -n "${PEERAGE_OLD:-}" ] || build "$release"
 mapfile -t extra < <(free_ports 4)
