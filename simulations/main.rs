@@ -99,8 +99,6 @@ fn scenarios_cross_the_bounds_of_expiry_counters_and_leases() {
         "tiny_leases_and_tables",
         &[
             "the reading of a peer's clock was too old to date a write",
-            "a connection forgot its oldest read",
-            "a read was too old to be the context of a write",
             "a lease of functions had ended",
             "a lease of subscriptions had ended",
             "a lease of tracked keys timed out",

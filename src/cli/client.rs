@@ -79,7 +79,7 @@ pub(crate) enum Level {
     Sloppy,
     /// A majority of the replicas
     Quorum,
-    /// A majority; a read replies only once its result is durable on a majority
+    /// A majority, and no read goes back; buckets start with this level
     Strict,
     /// Every replica
     All,

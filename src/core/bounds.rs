@@ -113,10 +113,6 @@ bounds! {
     /// The earlier totals of a counter in a large convergent hash. An older delete of the hash is
     /// exact only if a replica has it together with the total that it saw.
     CounterTotals = "counter_totals", 2, 32;
-    /// The plain reads that a connection remembers. After an older one, a write has no context.
-    RememberedReads = "remembered_reads", 1, crate::limits::SESSION_SHOWN_KEYS_MAX as u64;
-    /// How long a connection remembers a plain read.
-    RememberedReadMs = "remembered_read_ms", 100, crate::limits::SESSION_SHOWN_MS;
     /// How long a shard uses its copy of the functions, before it reads them again.
     FunctionLeaseMs = "function_lease_ms", 10, 500;
     /// How long a publisher knows the subscriptions of a node. Then it sends every message there.

@@ -38,11 +38,6 @@ pub const CONTEXT_BYTES_MAX: usize = 16 * 1024;
 /// Most entries in a session's clock: one for each actor of each partition that it read. A larger
 /// session is refused with `bad_session`.
 pub const SESSION_ENTRIES_MAX: usize = 32 * 1024;
-/// Keys for which a connection remembers the context that it read. A write of a forgotten key
-/// replaces everything that its leader holds.
-pub const SESSION_SHOWN_KEYS_MAX: usize = 64;
-/// How long a connection remembers such a context, in milliseconds.
-pub const SESSION_SHOWN_MS: u64 = 60_000;
 /// Most buckets besides `default`; every layout lists them all. More are refused with `bad_bucket`.
 pub const BUCKETS_MAX: usize = 1_000;
 /// Most merge rules for the concurrent values of a bucket. More are refused with `bad_bucket`.

@@ -48,8 +48,6 @@ pub const NAMES: &[&str] = &[
     "a write from another site was passed on",
     "a write bypassed a silent relay",
     "a losing sibling was dropped at the limit",
-    "a connection forgot its oldest read",
-    "a read was too old to be the context of a write",
     "the token of a stale reader was merged",
     "a retry found the value of its earlier attempt",
     "a retry was answered from memory",

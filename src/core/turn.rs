@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use crate::api::search::Definition;
-use crate::api::{BucketChange, Replication, Reply, WriteContext};
+use crate::api::{BucketChange, Replication, Reply};
 use crate::causality::{Entry, NodeId};
 use crate::cluster::ring::ShardReport;
 use crate::cluster::{RefusedRequests, RoundTrips};
@@ -570,14 +570,8 @@ impl Direct for Worker {
         self.shard.get_direct(now, &mut self.store, key)
     }
 
-    fn set(
-        &mut self,
-        now: Now,
-        key: &Key,
-        value: Bytes,
-        context: &WriteContext,
-    ) -> Result<(), Declined> {
-        self.shard.set_direct(now, &mut self.store, &mut self.output, key, value, context)
+    fn set(&mut self, now: Now, key: &Key, value: Bytes) -> Result<(), Declined> {
+        self.shard.set_direct(now, &mut self.store, &mut self.output, key, value)
     }
 
     fn acknowledge(&mut self, now: Now, ticket: Ticket) {

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 
 use crate::oracle::Violation;
@@ -413,7 +413,7 @@ impl Search<'_> {
         }
     }
 
-    /// Simplifies each request: `quorum` level, no context, no padding, one batch item.
+    /// Simplifies each request: the default level, no context, no padding, one batch item.
     fn plainer(&mut self) {
         if self.best.steps.len() > FEW {
             return;
@@ -421,7 +421,7 @@ impl Search<'_> {
         for index in 0..self.best.steps.len() {
             let Action::Ask(operation) = &self.best.steps[index].action else { continue };
             let mut plain = vec![operation.clone(); 3];
-            plain[0].level = Level::Quorum;
+            plain[0].level = Consistency::default();
             if let Request::Set { value, .. } = &mut plain[2].request {
                 *value = padded(value, 0);
             }
@@ -463,14 +463,6 @@ impl Search<'_> {
                 clients.push(name.clone());
                 clients.len() - 1
             });
-        }
-        let extras = &mut candidate.options.log.extras;
-        for set in [&mut extras.local_clients, &mut extras.available_clients] {
-            let was_in_set = |client: &usize| {
-                let before = self.best.clients.iter().position(|name| *name == clients[*client]);
-                before.is_some_and(|it| set.contains(it))
-            };
-            *set = (0..clients.len()).filter(was_in_set).collect();
         }
         candidate.clients = clients;
         self.attempt_other(candidate);
@@ -599,7 +591,7 @@ mod tests {
             client: number % 2,
             via: None,
             request,
-            level: Level::Quorum,
+            level: Consistency::Quorum,
             expect: None,
         };
         Step { at_us, action: Action::Ask(operation) }

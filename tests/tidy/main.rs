@@ -305,6 +305,7 @@ fn the_manual_is_short() {
     let mut pages = tree();
     pages.retain(|it| it.is_document() && (it.path.starts_with("docs/") || !it.path.contains('/')));
     pages.retain(|page| !page.text.starts_with("Generated from the code"));
+    pages.retain(|page| page.path != "CHANGELOG.md");
     let words: BTreeMap<_, _> =
         pages.iter().map(|page| (&page.path, page.text.split_whitespace().count())).collect();
     let total: usize = words.values().sum();

@@ -86,7 +86,7 @@ struct Change {
 
 #[derive(Args, Debug)]
 struct PolicyFlags {
-    /// Consistency level of requests that specify none [default: sloppy, or local with sites]
+    /// Consistency level of requests that specify none [default: strict]
     #[arg(long, value_name = "LEVEL")]
     level: Option<Level>,
     /// Read quorum R, overriding the level; 0 removes the override

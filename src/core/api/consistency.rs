@@ -41,11 +41,11 @@ pub enum Consistency {
     /// See [`Level::One`].
     One,
     /// See [`Level::Sloppy`].
-    #[default]
     Sloppy,
     /// See [`Level::Quorum`].
     Quorum,
     /// See [`Level::Strict`].
+    #[default]
     Strict,
     /// See [`Level::All`].
     All,

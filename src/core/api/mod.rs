@@ -90,11 +90,11 @@ pub enum Level {
     One,
     /// Sloppy quorum. Like `quorum`, but a write also succeeds if at least one replica has it and
     /// fallback nodes store hints for the replicas that did not acknowledge.
-    #[default]
     Sloppy,
     /// A majority of the replica set.
     Quorum,
     /// Like `quorum`, and a read makes its result durable on a majority before it replies.
+    #[default]
     Strict,
     /// Every replica.
     All,
@@ -207,7 +207,8 @@ pub enum WriteContext {
     /// Every version that the leader holds.
     #[default]
     Known,
-    /// The version that this connection last read from the key.
+    /// One version. No connection makes such a write; it arrives only from a peer of release 0.1.5
+    /// or earlier.
     Shown(Dot),
     /// A context token from a read, not yet verified. An empty token supersedes nothing.
     Token(Bytes),

@@ -360,6 +360,9 @@ impl Cluster {
             );
             cx.out.warn(text);
         }
+        if let Some(text) = cx.chain.layout().and_then(|layout| layout.note_on_old_defaults()) {
+            cx.out.warn(text);
+        }
         if self.consensus.acceptor().accepted.is_none()
             && let Some(first) = self.bootstrap.single_node_layout(cx)
         {

@@ -10,8 +10,8 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 
 use crate::api::{
-    BUCKET_NAME_BYTES_MAX, BatchKind, Consistency, Fault, Item, OnlyIf, Op, PlacedBucket, Session,
-    Written, is_bucket_name,
+    BUCKET_NAME_BYTES_MAX, BatchKind, Consistency, Fault, Item, OnlyIf, Op, PlacedBucket, Written,
+    is_bucket_name,
 };
 use crate::causality::SessionToken;
 use crate::hash::{BucketId, Key, PartitionId, Token};
@@ -180,34 +180,6 @@ pub(super) fn from_base64(text: &[u8]) -> Option<Bytes> {
     let url_safe = text.iter().any(|byte| matches!(byte, b'-' | b'_'));
     let decoded = if url_safe { URL_SAFE.decode(text) } else { STANDARD.decode(text) };
     decoded.ok().map(Bytes::from)
-}
-
-/// Records in the session which keys an operation writes.
-pub(super) fn record_writes(session: &mut Session, op: &Op) {
-    match op {
-        Op::Put { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } => {
-            session.note_written(key);
-        }
-        Op::Batch { items, .. } => {
-            for item in items {
-                session.note_written(&item.key);
-            }
-        }
-        Op::Conditional(command) => {
-            for key in command.keys().filter(|_| command.is_write()) {
-                session.note_written(key);
-            }
-        }
-        Op::Get { .. }
-        | Op::Scan(_)
-        | Op::Count { .. }
-        | Op::Explain { .. }
-        | Op::Verify { .. }
-        | Op::Outcome { .. }
-        | Op::Search(_)
-        | Op::Define(_)
-        | Op::Conflicts { .. } => {}
-    }
 }
 
 /// The number that an increment or an append returned.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Gauges;
 use crate::api::Consistency;
-use crate::cluster::{LayoutExt, LayoutSitesExt, View};
+use crate::cluster::{LayoutExt, View};
 use crate::config::Config;
 use crate::hash::BucketId;
 use crate::time::Now;
@@ -48,10 +48,9 @@ impl Facts<'_> {
         self.view.layout.as_ref().is_some_and(|layout| layout.is_standalone())
     }
 
-    /// The level that is reported to a connection which has chosen none. Without sites that is
-    /// `sloppy` in every bucket, as released.
+    /// The level of a connection that has chosen none.
     pub(super) fn default_level(&self, bucket: BucketId) -> Consistency {
-        let layout = self.view.layout.as_ref().filter(|layout| layout.has_sites());
+        let layout = self.view.layout.as_ref();
         layout.map(|it| it.buckets.policy_in_effect(bucket).consistency()).unwrap_or_default()
     }
 

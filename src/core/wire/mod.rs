@@ -228,7 +228,7 @@ impl Connection {
         }
         match &mut self.codec {
             Codec::Undecided { .. } => None,
-            Codec::Json(decoder) => decoder.next(now, buffer, &mut self.session),
+            Codec::Json(decoder) => decoder.next(buffer, &mut self.session),
             Codec::Resp(_) if self.split.is_some() => None,
             Codec::Resp(decoder) => {
                 decoder.set_monitored(is_monitored);
@@ -400,7 +400,7 @@ impl Connection {
         }
         match answer {
             Answer::Silence => {}
-            Answer::Json(answer) => json::encode(*answer, replies, &mut self.session, facts, out),
+            Answer::Json(answer) => json::encode(*answer, replies, facts, out),
             Answer::Resp(answer) => resp::encode(answer, replies, &mut self.session, facts, out),
         }
         self.session.note_answer();

@@ -4,22 +4,21 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::api::Read;
 use crate::api::collection::{self, Kind};
-use crate::api::{Read, WriteContext};
 use crate::causality::CausalContext;
 use crate::redis::merge;
 
-/// The value that a plain read returns, and the context for the reader's next write. `None` if
-/// there is no value.
+/// The value that a plain read returns. `None` if there is no value.
 #[inline(always)]
-pub(super) fn plain(read: &Read) -> Option<(Cow<'_, [u8]>, WriteContext)> {
+pub(super) fn plain(read: &Read) -> Option<Cow<'_, [u8]>> {
     let winner = read.siblings.first()?;
     if Kind::of(winner) != Kind::String {
-        return Some((collection::shown(winner).to_vec().into(), WriteContext::Shown(winner.dot)));
+        return Some(collection::shown(winner).to_vec().into());
     }
     Some(match merge::siblings(&read.siblings, read.merge) {
-        Some(value) => (Vec::from(value).into(), WriteContext::Token(read.context.clone())),
-        None => ((&*winner.payload).into(), WriteContext::Shown(winner.dot)),
+        Some(value) => Vec::from(value).into(),
+        None => (&*winner.payload).into(),
     })
 }
 

@@ -95,19 +95,6 @@ impl World {
         String::from_utf8(self.send(text)).unwrap()
     }
 
-    /// As [`World::say`], but decodes every command before answering any.
-    pub(super) fn pipeline(&mut self, text: &str) -> String {
-        self.received.extend_from_slice(text.as_bytes());
-        let decode = || self.connection.decode(Mono(0), &mut self.received);
-        let calls: Vec<Call> = std::iter::from_fn(decode).collect();
-        let mut out = BytesMut::new();
-        for mut call in calls {
-            self.node.serve(&mut call);
-            self.answer(call, &mut out);
-        }
-        String::from_utf8(out.to_vec()).unwrap()
-    }
-
     /// As [`World::send`], one byte after the other.
     pub(super) fn trickle(&mut self, bytes: &[u8]) -> Vec<u8> {
         bytes.iter().flat_map(|byte| self.send([*byte])).collect()

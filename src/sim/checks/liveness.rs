@@ -104,10 +104,10 @@ pub(super) fn require_replies(
                     reads.insert(client, key.clone());
                 }
                 let via = Some(core[world.env.rng.checker.random_range(0..core.len())]);
-                let (level, expect) = (consistency.level(), Some(Answered::Ok));
+                let (level, expect) = (consistency, Some(Answered::Ok));
                 let operation = Operation { client, via, request, level, expect };
                 world.with_clients(|clients, io| {
-                    clients.json[client].begin_at(io, operation, consistency, invariant);
+                    clients.json[client].begin_unlisted(io, operation, invariant);
                 });
             }
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use peerage_core::api::search::{IndexSettings, Syntax, TextQuery};
-use peerage_core::api::{Capability, Level};
+use peerage_core::api::{Capability, Consistency};
 use peerage_core::cluster::LayoutExt;
 use peerage_core::hash::{BucketId, Key, PartitionId};
 use peerage_core::limits::SEARCH_HITS_MAX;
@@ -136,7 +136,7 @@ fn search_until_answered(
     world.clients.json[client].last_search = None;
     while world.clients.json[client].last_search.is_none() && world.env.now_us < end_us {
         if world.clients.json[client].is_idle() {
-            let probe = Probe::new(client, world.env.now_us, Level::One);
+            let probe = Probe::new(client, world.env.now_us, Consistency::One);
             world.with_clients(|clients, io| probe.send(io, &mut clients.json, place, fields));
         }
         world.run_until(world.env.now_us + POLL_US);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -50,7 +50,7 @@ pub enum Next {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     pub(crate) request: Request,
-    pub(crate) level: Level,
+    pub(crate) level: Consistency,
 }
 
 /// The store's reply to a request.
@@ -124,15 +124,15 @@ impl Question {
         self
     }
 
-    /// Sets the consistency level; the default is `quorum`.
+    /// Sets the consistency level; the default is `strict`.
     #[must_use]
-    pub fn at(mut self, level: Level) -> Self {
-        self.level = level;
+    pub fn at(mut self, level: impl Into<Consistency>) -> Self {
+        self.level = level.into();
         self
     }
 
     fn of(request: Request) -> Self {
-        Self { request, level: Level::Quorum }
+        Self { request, level: Consistency::default() }
     }
 }
 

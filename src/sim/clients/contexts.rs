@@ -7,7 +7,7 @@ use peerage_core::hash::Key;
 
 use super::Client;
 use super::io::Io;
-use crate::oracle::{Claim, Seen, WriteId};
+use crate::oracle::{Claim, Seen};
 use crate::scenario::{Context, Forgery};
 
 /// A counter value that no node reaches during a run.
@@ -36,15 +36,8 @@ impl Claimed {
 }
 
 impl Client {
-    /// Builds the context of a write. With `uses_shown`, a write without a context implicitly uses
-    /// the last value read on the connection.
-    pub(super) fn claim(
-        &self,
-        io: &mut Io<'_>,
-        key: &Key,
-        context: Context,
-        uses_shown: bool,
-    ) -> Claimed {
+    /// Builds the context of a write.
+    pub(super) fn claim(&self, io: &mut Io<'_>, key: &Key, context: Context) -> Claimed {
         let claimed = match context {
             Context::Absent => None,
             Context::Empty => Some(Claimed::token("", Claim::Seen(Seen::default()))),
@@ -58,20 +51,7 @@ impl Client {
             let text = "no context was sent: this client had not read the key with `siblings`";
             self.warn(io.env, text);
         }
-        claimed.unwrap_or_else(|| {
-            // A retry through another node lacks this connection's implicit context.
-            let is_once = io.id_of_write(self.index).is_none();
-            let shown =
-                io.connections[self.index].shown.remove(key).filter(|_| uses_shown && is_once);
-            let shown = shown.filter(|&(_, reads, _)| io.connections[self.index].reads < reads);
-            let claim = shown.map_or(Claim::Known, |(value, _, until_us)| {
-                io.truth.history.shown_until_us.insert(WriteId(io.truth.writes + 1), until_us);
-                Claim::Shown(
-                    io.truth.history.seen_by(io.truth.partition(key), key, &[value]).at_most,
-                )
-            });
-            Claimed { field: String::new(), claim, is_foreign: false }
-        })
+        claimed.unwrap_or(Claimed { field: String::new(), claim: Claim::Known, is_foreign: false })
     }
 
     /// Forges a token that no reply gave for this key; `None` if the client has no material for it.

@@ -14,7 +14,6 @@ pub(super) fn expire(
     ttl_us: u64,
     only_if: &str,
 ) -> (WriteId, String) {
-    io.connections[client].shown.remove(key);
     let name = io.new_request_id(client);
     io.truth.writes += 1;
     let id = WriteId(io.truth.writes);

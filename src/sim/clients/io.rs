@@ -1,10 +1,7 @@
 //! The context that clients borrow, and their connections to the nodes.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use peerage_core::api::RequestId;
-use peerage_core::hash::Key;
 
 use super::application::{Answer, Driver};
 use super::resp::Inbox;
@@ -31,11 +28,6 @@ pub(crate) struct Connection {
     pub(crate) serial: u64,
     /// The node's wall clock when it sent the last reply, in milliseconds since the Unix epoch.
     pub(crate) reply_ms: u64,
-    /// The value of the last plain read of each key on this connection, with the number of
-    /// `reads` and the time at which the node may forget it.
-    pub(super) shown: BTreeMap<Key, (Bytes, u64, u64)>,
-    /// An upper bound on the values that plain reads have returned.
-    pub(super) reads: u64,
     /// The RESP replies that have arrived, for a client that uses [`Io::send_resp`].
     pub(crate) inbox: Option<Inbox>,
     /// The limit that nodes apply to this connection in place of their own.
@@ -59,7 +51,6 @@ impl Io<'_> {
         let place = via.or(connected).unwrap_or_default();
         if connected != Some(place) {
             self.hang_up(client);
-            self.connections[client].shown.clear();
             let host = &self.hosts[place];
             self.connections[client].peer = host.view().map(|_| (place, host.pid));
         }

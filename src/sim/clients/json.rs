@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use peerage_core::api::Consistency;
-use peerage_core::bounds::Bound;
 use peerage_core::hash::{Key, PartitionId};
 use rand::RngExt as _;
 use serde::Deserialize;
@@ -204,19 +203,17 @@ impl Client {
 
     /// Begins an operation on an idle client. An unexpected reply violates `invariant`.
     pub(crate) fn begin(&mut self, io: &mut Io<'_>, operation: Operation, invariant: &'static str) {
-        let level = io.env.options.consistency(&operation);
         let place = operation.via.or(io.node(self.index)).unwrap_or_default();
         let now_us = io.env.elapsed_us();
         io.env.trace.journal.begin(self.index, place, &operation.request, now_us);
-        self.begin_at(io, operation, level, invariant);
+        self.begin_unlisted(io, operation, invariant);
     }
 
-    /// The same at this level, in place of that of the operation.
-    pub(crate) fn begin_at(
+    /// The same without an entry in the journal.
+    pub(crate) fn begin_unlisted(
         &mut self,
         io: &mut Io<'_>,
         operation: Operation,
-        level: Consistency,
         invariant: &'static str,
     ) {
         self.pace.begin_operation();
@@ -239,7 +236,7 @@ impl Client {
             io.truth.writes += operation.request.writes();
             return self.rest(io);
         }
-        let Operation { request, expect, .. } = operation;
+        let Operation { request, expect, level, .. } = operation;
         let expect = expect.map(|expect| (expect, invariant));
         if io.truth.ordered.is_ordered_request(&request) {
             let prepared = self.ordered.begin(io, self.index, request, level);
@@ -286,9 +283,7 @@ impl Client {
                 (Kind::Read { key, siblings, level }, line)
             }
             Request::Set { key, value, context, ttl_us } => {
-                // A plain write with a TTL supersedes more than its connection was shown.
-                let Claimed { field, claim, is_foreign } =
-                    self.claim(io, &key, context, ttl_us == 0);
+                let Claimed { field, claim, is_foreign } = self.claim(io, &key, context);
                 let id = io.truth.begin_write(&key, Some(&value), claim);
                 let (name, value) = (quoted(&key.bytes), quoted(&value));
                 let (ttl, shows) = (ttl(ttl_us), previous(id, &field));
@@ -298,7 +293,7 @@ impl Client {
                 (Kind::Write { key, id, level, is_foreign }, line)
             }
             Request::Delete { key, context } => {
-                let Claimed { field, claim, is_foreign } = self.claim(io, &key, context, false);
+                let Claimed { field, claim, is_foreign } = self.claim(io, &key, context);
                 let id = io.truth.begin_write(&key, None, claim);
                 let name = quoted(&key.bytes);
                 let shows = previous(id, &field);
@@ -315,7 +310,7 @@ impl Client {
             Request::Bulk { items, isolated, ttl_us } => {
                 let require = if isolated { ",\"require\":\"isolated\"" } else { "" };
                 let fields = format!("\"level\":\"{word}\"{require}{}{named}", ttl(ttl_us));
-                let (kind, line) = bulk(io, self.index, &items, ttl_us, &fields, level);
+                let (kind, line) = bulk(io, &items, ttl_us, &fields, level);
                 // With a TTL, an item becomes a delete if its coordinator's clock is past the
                 // expiry. It then leaves no value, so only batches without a TTL are checked for
                 // atomicity.
@@ -424,8 +419,6 @@ impl Client {
         };
         pending.note_in_journal(io.env, client, Some(bytes));
         if matches!(pending.kind, Kind::Ordered(_)) {
-            let items = bytes.iter().skip_while(|&&it| it != b'[').filter(|&&it| it == b',');
-            io.connections[client].reads += 1 + items.count() as u64;
             let fate = self.ordered.on_answer(io, client, bytes, pending.expect);
             return self.end_attempt(io, fate);
         }
@@ -465,7 +458,6 @@ impl Client {
                     let text = format!("write {} carried a foreign context token", id.0);
                     io.truth.history.violate("V1 a foreign token is refused", &key, text);
                 }
-                io.connections[client].shown.remove(&key);
             }
             Kind::Bulk { ids, .. } => self.on_written(io, &ids, reach.cluster, fate),
             Kind::Query(Query::Search(probe)) => self.last_search = probe.check(io, bytes),
@@ -545,11 +537,6 @@ impl Client {
             let shown = std::slice::from_ref(&value);
             io.truth.history.shown(partition, key, shown, None);
             io.truth.history.check_expiry(partition, key, shown, reply_ms, Some(reader));
-            let connection = &mut io.connections[self.index];
-            connection.reads += 1;
-            let reads = connection.reads + Bound::RememberedReads.get();
-            let until_us = reader.began_us + Bound::RememberedReadMs.get() * 1_000;
-            connection.shown.insert(key.clone(), (value, reads, until_us));
         }
     }
 
@@ -604,7 +591,6 @@ impl Client {
 
 pub(crate) fn bulk(
     io: &mut Io<'_>,
-    client: usize,
     items: &[(Key, Bytes)],
     ttl_us: u64,
     rest: &str,
@@ -613,7 +599,6 @@ pub(crate) fn bulk(
     let mut ids = Vec::new();
     let mut fields = Vec::new();
     for (index, (key, value)) in (0..).zip(items) {
-        io.connections[client].shown.remove(key);
         ids.push(io.truth.begin_write(key, Some(value), Claim::Known));
         let (name, value) = (quoted(&key.bytes), quoted(value));
         // Every third item gets a longer TTL than the others.

@@ -74,7 +74,6 @@ impl LateRetry {
     }
 
     pub(super) fn begin(self, io: &mut Io<'_>, client: usize) -> Option<Prepared> {
-        // A new connection has been shown no value that the write could replace.
         io.hang_up(client);
         let line = self.write.request_line.clone();
         io.connect(client, Some(self.place)).then_some((Kind::Resend(self.write), line))
@@ -163,7 +162,7 @@ impl Attempts {
             let same = (mark >> 7 & 1 == 0).then(|| kind.key());
             let all: BTreeSet<Key> = others.chain(same).collect();
             let items: Vec<_> = all.into_iter().zip((0..).map(|at| again(first, at))).collect();
-            let (kind, request_line) = bulk(io, client, &items, 0, &fields, level);
+            let (kind, request_line) = bulk(io, &items, 0, &fields, level);
             io.truth.batches.push(kind.writes().to_vec());
             (kind, request_line)
         } else {

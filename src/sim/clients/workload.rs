@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -27,10 +27,10 @@ pub(crate) struct Workload<'a> {
     /// Number of writes so far.
     writes: u64,
     elapsed_us: u64,
-    /// Whether `Sloppy` stands for `local`, and `Strict` for `each`.
-    is_local: bool,
-    /// Whether `Strict` stands for `available`.
-    is_available: bool,
+    /// Whether the client mostly uses `local`.
+    pub(crate) is_local: bool,
+    /// Whether the client mostly uses `available`.
+    pub(crate) is_available: bool,
 }
 
 impl<'a> Workload<'a> {
@@ -55,14 +55,11 @@ impl<'a> Workload<'a> {
         &mut self,
         node: Option<Place>,
         just_read: &mut Option<Key>,
-    ) -> (Place, (Request, Level)) {
+    ) -> (Place, (Request, Consistency)) {
         let ordered = self.draw_ordered();
         let via = self.draw_via(node);
-        if let Some((request, level)) = ordered {
-            // A conditional write goes through the log at `local` too.
-            let uses_log = matches!(request, Request::Conditional(_));
-            let is_local = self.is_local && uses_log && level == Level::Quorum;
-            return (via, (request, if is_local { Level::Sloppy } else { level }));
+        if let Some(ordered) = ordered {
+            return (via, ordered);
         }
         let level = self.draw_level();
         let request = match just_read.take().filter(|_| self.draw_tenths(self.options.regrets)) {
@@ -71,7 +68,7 @@ impl<'a> Workload<'a> {
         };
         let is_at_one =
             matches!(request, Request::Bulk { .. }) && self.draw_tenths(self.options.hasty);
-        (via, (request, if is_at_one { Level::One } else { level }))
+        (via, (request, if is_at_one { Consistency::One } else { level }))
     }
 
     /// Picks a node: usually the current one, occasionally another.
@@ -176,17 +173,17 @@ impl<'a> Workload<'a> {
         }
     }
 
-    fn draw_level(&mut self) -> Level {
+    fn draw_level(&mut self) -> Consistency {
         match self.rng.random_range(0..10_u8) {
-            0 => Level::One,
-            2..7 if self.is_available => Level::Strict,
-            1..7 if self.is_local => Level::Sloppy,
-            9 if self.is_local => Level::Strict,
-            1..6 if self.options.sessions => Level::One,
-            1..4 => Level::Sloppy,
-            4..8 => Level::Quorum,
-            8 => Level::Strict,
-            _ => Level::All,
+            0 => Consistency::One,
+            2..=6 if self.is_available => Consistency::Available,
+            1..=6 if self.is_local => Consistency::Local,
+            1..=5 if self.options.sessions => Consistency::One,
+            1 | 2 => Consistency::Sloppy,
+            3 | 4 => Consistency::Quorum,
+            5..=8 => Consistency::Strict,
+            _ if self.is_local => Consistency::Each,
+            _ => Consistency::All,
         }
     }
 

@@ -263,7 +263,7 @@ fn is_kept(truth: &GroundTruth, place: Place, key: &Key, event: (PartitionId, Do
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use peerage_core::api::Level;
+    use peerage_core::api::Consistency;
     use peerage_core::shard::message::ReplicaItem;
 
     use super::*;
@@ -283,7 +283,8 @@ mod tests {
             let request =
                 Request::Set { key: key.clone(), value, context: Context::Absent, ttl_us: 0 };
             let client = world.clients.checkers().start;
-            let write = Operation { client, via: None, request, level: Level::All, expect: None };
+            let write =
+                Operation { client, via: None, request, level: Consistency::All, expect: None };
             world.with_clients(|clients, io| clients.submit(io, write));
             assert!(world.wait(|world| world.clients.are_idle()));
 

@@ -3,19 +3,16 @@
 use std::collections::BTreeMap;
 
 use peerage_core::api::Cause;
-use peerage_core::bounds::Bound;
 use peerage_core::causality::{Dot, PartitionClock};
 use peerage_core::hash::{Key, PartitionId};
-use peerage_core::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX};
 use peerage_core::ordering::OrderBy;
 use peerage_core::shard::{Batch, Record, Seq};
 use peerage_core::store::Damage;
 
 use super::hints::Hints;
 use super::{GroundTruth, Mint, ordered};
-use crate::machines::{Env, Host, Hosts, Process};
+use crate::machines::{Env, Hosts, Process};
 use crate::scenario::Place;
-use crate::scenario::keyspace::VALUE_BYTES_MAX;
 use crate::trace::excuses::Reason;
 use crate::trace::payload::{self, Details, Facts};
 use crate::trace::{EventId, Lane};
@@ -97,7 +94,6 @@ impl WriteObserver {
                     value: entry.map(|entry| &entry.payload),
                     expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
                     replaced: &record.removed,
-                    at_the_cap: is_at_the_cap(record) || has_jumped_ahead(&hosts[place]),
                     request: record.stamp.filter(|stamp| stamp.dot == dot).map(|stamp| stamp.id),
                     write: entry.and_then(|it| {
                         truth.values.get(&(record.key.clone(), it.payload.clone())).copied()
@@ -194,11 +190,6 @@ impl WriteObserver {
     }
 }
 
-/// Whether a node's clock has jumped so far ahead that all losing siblings have aged out.
-fn has_jumped_ahead(host: &Host) -> bool {
-    u64::try_from(host.clock.skew_ms).is_ok_and(|ahead| ahead > LOSER_AGE_MS_MAX)
-}
-
 /// Checks that a node has stored every dot that it minted before those of this atomic put.
 fn check_no_gap(truth: &mut GroundTruth, hosts: &Hosts, (place, pid): (Place, u64), batch: &Batch) {
     let actor = hosts[place].actor();
@@ -231,13 +222,6 @@ fn check_dropped(truth: &mut GroundTruth, hosts: &Hosts, place: Place, record: &
         let text = format!("n{} purged the expired {dot}, but has it again", place + 1);
         truth.history.violate("E2 no purged value reappears", &record.key, text);
     }
-}
-
-/// Whether a write may have dropped losing siblings, because what remains is just below a limit.
-fn is_at_the_cap(record: &Record) -> bool {
-    let entries = &record.object.entries;
-    let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-    entries.len() >= Bound::Losers.count() || bytes + VALUE_BYTES_MAX > LOSER_BYTES_MAX
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::causality::{Actor, Dot};
 use peerage_core::hash::{BucketId, Key};
 use serde_json::Value;
@@ -30,13 +30,13 @@ fn scenario(key: &str, expects: Option<&str>) -> Scenario {
     };
     let steps = [
         (100_000, Action::Fault(Fault::Partition(vec![vec![0, 1], vec![2]]))),
-        (200_000, set(0, 0, "milk", Level::Quorum)),
-        (210_000, set(1, 2, "bread", Level::One)),
+        (200_000, set(0, 0, "milk", Consistency::Quorum)),
+        (210_000, set(1, 2, "bread", Consistency::One)),
         (300_000, Action::Fault(Fault::Crash(1))),
         (400_000, Action::Fault(Fault::Start(1))),
         (500_000, Action::Fault(Fault::Heal)),
         (600_000, Action::Fault(Fault::Pause(2, 20_000))),
-        (1_200_000, set(1, 2, "cheese", Level::Sloppy)),
+        (1_200_000, set(1, 2, "cheese", Consistency::Sloppy)),
     ];
     scenario.steps = steps.into_iter().map(|(at_us, action)| Step { at_us, action }).collect();
     scenario.expects = expects

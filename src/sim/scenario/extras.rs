@@ -95,13 +95,13 @@ pub struct Extras {
     pub(crate) sites: Sites,
     /// The key whose replicas the scenario has chosen.
     pub(crate) pin: Option<Pin>,
-    /// The clients whose operations use the levels `local` and `each`.
+    /// The random clients that mostly use the level `local`, and sometimes `each`.
     pub(crate) local_clients: IndexSet,
-    /// How many of the random clients, the first ones, do so too.
+    /// How many they are; the first ones.
     pub(crate) random_local_clients: u8,
-    /// The clients whose operations use the level `available`.
+    /// The random clients that mostly use the level `available`.
     pub(crate) available_clients: IndexSet,
-    /// How many of the random clients, the last ones, do so too.
+    /// How many they are; the last ones.
     pub(crate) random_available_clients: u8,
     /// Whether the final checks split the cluster, and ask both sides at `available`.
     pub(crate) final_split: bool,

@@ -27,7 +27,7 @@ pub(crate) mod sites;
 use std::fmt;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::{Fingerprint, Key};
 
 pub use extras::OptionsExt;
@@ -81,7 +81,7 @@ pub struct Operation {
     /// The request.
     pub request: Request,
     /// The consistency level.
-    pub level: Level,
+    pub level: Consistency,
     /// The expected reply; `None` accepts any reply that violates no invariant.
     pub expect: Option<Answered>,
 }
@@ -252,16 +252,7 @@ impl Scenario {
     pub(crate) fn with_steps(&self, steps: Vec<Step>) -> Self {
         let mut clients = self.clients.clone();
         clients.extend((1..=self.options.clients).map(|number| format!("c{number}")));
-        let mut options = self.options.clone();
-        options.list_local_clients(self.clients.len());
-        // A file knows a local client only by its steps.
-        let levels = steps.iter().filter_map(|step| match &step.action {
-            Action::Ask(it) => Some((it.client, options.consistency(it))),
-            Action::Fault(_) => None,
-        });
-        let levels: Vec<_> = levels.collect();
-        options.assign_levels(&levels);
-        let options = options.without_draws();
+        let options = self.options.clone().without_draws();
         Self { options, clients, steps, ..self.clone() }
     }
 }

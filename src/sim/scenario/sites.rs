@@ -1,16 +1,10 @@
-//! The sites of a simulated cluster, and the clients that use the levels `local` and `each`.
-//!
-//! The released [`Operation`] has a [`Level`], which can name neither. So some clients are *local
-//! clients*: for them `Sloppy` stands for `local`, and `Strict` for `each`. Likewise, `Strict`
-//! stands for `available` for the *available clients*.
+//! The sites of a simulated cluster, and the random clients that use weaker levels.
 
-use peerage_core::api::{Consistency, Level};
 use peerage_core::causality::NodeId;
 use peerage_core::cluster::{Layout, RoleExt};
 
-use super::keyspace::bucket_of;
+use super::Place;
 use super::options::Options;
-use super::{Operation, Place, Request};
 
 /// Most sites of a run.
 pub(crate) const SITES_MAX: usize = 4;
@@ -133,27 +127,6 @@ impl Options {
         &self.log.extras.sites
     }
 
-    /// The level that an operation is sent with. Keys of the log keep `strict`, which reads
-    /// through it.
-    pub(crate) fn consistency(&self, operation: &Operation) -> Consistency {
-        let Operation { client, request, level, .. } = operation;
-        let is_local = self.log.extras.local_clients.contains(*client);
-        let uses_log = || {
-            matches!(request, Request::Conditional(_))
-                || request.keys().into_iter().any(|key| bucket_of(key).is_some())
-        };
-        match level {
-            Level::Sloppy if is_local => Consistency::Local,
-            Level::Strict if self.log.extras.available_clients.contains(*client) => {
-                Consistency::Available
-            }
-            Level::Strict if is_local && !uses_log() => Consistency::Each,
-            Level::One | Level::Sloppy | Level::Quorum | Level::Strict | Level::All => {
-                (*level).into()
-            }
-        }
-    }
-
     /// Adds the random local and available clients, which follow the `scripted` ones, to the sets.
     pub(crate) fn list_local_clients(&mut self, scripted: usize) {
         let extras = &mut self.log.extras;
@@ -165,34 +138,9 @@ impl Options {
         }
     }
 
-    /// Derives the local and the available clients from the level that each operation is to have.
-    pub(crate) fn assign_levels(&mut self, levels: &[(usize, Consistency)]) {
-        let users = |wanted: &[Consistency]| {
-            levels.iter().filter(|(_, level)| wanted.contains(level)).map(|it| it.0).collect()
-        };
-        self.log.extras.local_clients = users(&[Consistency::Local, Consistency::Each]);
-        self.log.extras.available_clients = users(&[Consistency::Available]);
-    }
-
     /// What Redis clients send for `sloppy`: `available`, in a run that checks that level.
     pub(crate) fn sloppy_level(&self) -> &'static str {
         if self.log.extras.final_split { "available" } else { "sloppy" }
-    }
-
-    /// The level of a step that names none.
-    pub(crate) fn default_consistency(&self) -> Consistency {
-        if self.sites().is_empty() { Consistency::default() } else { Consistency::Local }
-    }
-}
-
-/// The level that stands for `consistency` in an [`Operation`].
-pub(crate) fn level_for(consistency: Consistency) -> Level {
-    if consistency == Consistency::Local {
-        Level::Sloppy
-    } else if matches!(consistency, Consistency::Each | Consistency::Available) {
-        Level::Strict
-    } else {
-        consistency.level()
     }
 }
 

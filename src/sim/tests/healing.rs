@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::causality::Dot;
 use peerage_core::hash::Key;
 use peerage_core::ordering::CollectMap;
@@ -39,7 +39,7 @@ fn partitioned_world(writes: usize, value_bytes: usize) -> World {
         let (key, context) = (Key::plain(format!("key{number}")), Context::Absent);
         let request = Request::Set { key, value: value.into(), context, ttl_us: 0 };
         let operation =
-            Operation { client, via: Some(via), request, level: Level::One, expect: None };
+            Operation { client, via: Some(via), request, level: Consistency::One, expect: None };
         world.with_clients(|clients, io| clients.submit(io, operation));
     }
     while !world.clients.are_idle() {

@@ -1,6 +1,6 @@
 //! Restarts leave nothing behind. `PEERAGE_FULL=1` makes a thousand of them.
 
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::marks;
 use peerage_core::store::FileName;
@@ -34,8 +34,13 @@ fn key(number: usize) -> Key {
 }
 
 fn ask(world: &mut World, via: usize, request: Request, expect: Answered) {
-    let operation =
-        Operation { client: 0, via: Some(via), request, level: Level::All, expect: Some(expect) };
+    let operation = Operation {
+        client: 0,
+        via: Some(via),
+        request,
+        level: Consistency::All,
+        expect: Some(expect),
+    };
     world.with_clients(|clients, io| clients.submit(io, operation));
     assert!(world.wait(|world| world.clients.are_idle()));
     assert_eq!(world.truth.history.violations(), []);

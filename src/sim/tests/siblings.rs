@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::causality::decode_context;
 use peerage_core::hash::Key;
 use peerage_core::limits::LOSERS_MAX;
@@ -90,7 +90,10 @@ fn a_contended_key_has_few_siblings_and_a_short_context() {
     let request = Request::Get { key: key.clone(), siblings: true };
     let via = Some(0);
     world.with_clients(|clients, io| {
-        clients.submit(io, Operation { client, via, request, level: Level::Quorum, expect: None });
+        clients.submit(
+            io,
+            Operation { client, via, request, level: Consistency::Quorum, expect: None },
+        );
     });
     world.run_until(world.env.now_us + 1_000_000);
     let token = URL_SAFE_NO_PAD.decode(&world.clients.json[client].contexts[&key].token).unwrap();
@@ -134,7 +137,7 @@ impl Application for Editors {
         self.writing[client] = Some((key.clone(), value.clone()));
         let has_context = self.has_context.contains(&(client, key.clone()));
         let context = if has_context { Context::LastRead } else { Context::Empty };
-        Next::Ask(Question::set(key, value).with_context(context).at(Level::Sloppy))
+        Next::Ask(Question::set(key, value).with_context(context).at(Consistency::Sloppy))
     }
 
     fn answered(&mut self, client: usize, answer: Answer) {

@@ -7,8 +7,8 @@
 //! Invariant V5: while just one node is sick and the others have had time to notice, no request
 //! fails at all. Probers then also send batches, strict reads, scans and convergent writes.
 //!
-//! With sites the default level is `local`, which also needs a majority in the node's own site.
-//! While that site has none, the prober asks for `quorum`, which must succeed without it.
+//! With sites, half of the probes use `local`, which also needs a majority in the node's own site.
+//! While that site has none, all use `strict`, which must succeed without it.
 //!
 //! The bound of V2 is 8 s, and 12 s if up to 5 % of all messages are lost or late. Other links may
 //! stay cut, and the ring may be changing (`oracle/majority.rs`). It demands nothing while all
@@ -193,9 +193,10 @@ impl Probe {
             let near = in_site(sites, layout, replicas, sites.of(self.via));
             layout.is_changing() || !is_majority_of(&self.majority(io).unwrap_or_default(), &near)
         });
-        let level = lacks_site.then_some("KV.CONSISTENCY LEVEL quorum");
+        let is_local = !sites.is_empty() && !lacks_site && self.began_us.is_multiple_of(2);
+        let level = format!("KV.CONSISTENCY LEVEL {}", if is_local { "local" } else { "strict" });
         let increment = format!("INCR {}", self.key.bytes.escape_ascii());
-        [Some("SELECT 1"), level, Some(&increment)].into_iter().flatten().map(words).collect()
+        ["SELECT 1", &level, &increment].map(words).to_vec()
     }
 
     /// The cut between the probe's node and a primary that other secondaries still follow.

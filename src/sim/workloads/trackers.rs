@@ -75,7 +75,7 @@ impl Tracker {
         *self = Self { is_broadcast, ..Self::default() };
         let mode = if is_broadcast { format!(" BCAST PREFIX {PREFIX}") } else { String::new() };
         let tracking = format!("CLIENT TRACKING ON{mode}");
-        let lines = ["HELLO 3", "SELECT 1", "KV.CONSISTENCY LEVEL quorum", &tracking];
+        let lines = ["HELLO 3", "SELECT 1", "KV.CONSISTENCY LEVEL strict", &tracking];
         io.send_resp(client, via, &lines.map(words));
         (self.awaited, self.sent_us) = (lines.len(), io.env.now_us);
     }

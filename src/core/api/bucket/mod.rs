@@ -3,6 +3,7 @@
 
 pub(super) mod merge;
 pub(super) mod placed;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,7 +11,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Consistency, Fault, Level, Merge, Op, Request};
+use super::{Fault, Level, Merge, Op, Request};
 use crate::hash::{BucketId, DEFAULT_BUCKET, Key};
 use crate::legacy::consistency;
 use crate::limits::{BUCKETS_MAX, DATABASES, KEY_BYTES_MAX, RULES_MAX, VALUE_BYTES_CEILING};
@@ -58,7 +59,13 @@ pub struct Bucket {
 
 /// The buckets of a cluster: `default`, which needs no entry, and those that were created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Buckets(BTreeMap<BucketId, Bucket>);
+#[serde(from = "stored::Entries", into = "stored::Entries")]
+pub struct Buckets {
+    entries: BTreeMap<BucketId, Bucket>,
+    /// Whether the entries come from a release whose default level was `sloppy` or `local`. Those
+    /// two levels then stand for today's default; see `stored.rs`.
+    has_old_defaults: bool,
+}
 
 /// A request to create a bucket or change its policy. Fields that are `None` stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +137,8 @@ impl Buckets {
     /// Every bucket, `default` among them, by name.
     pub fn by_name(&self) -> BTreeMap<String, Bucket> {
         let own = std::iter::once(Bucket::named(DEFAULT_BUCKET));
-        let all = own.chain(self.0.values().cloned());
+        let in_effect = |it: &Bucket| Bucket { policy: self.in_effect(it.policy), ..it.clone() };
+        let all = own.chain(self.entries.values().map(in_effect));
         all.map(|bucket| (bucket.name.clone(), bucket)).collect_map()
     }
 
@@ -141,44 +149,27 @@ impl Buckets {
 
     /// Whether the bucket is `default` or was created.
     pub fn has(&self, bucket: BucketId) -> bool {
-        bucket == BucketId::default() || self.0.contains_key(&bucket)
+        bucket == BucketId::default() || self.entries.contains_key(&bucket)
     }
 
     /// The name of a bucket that was created.
     pub(crate) fn name_of(&self, bucket: BucketId) -> Option<&str> {
-        self.0.get(&bucket).map(|bucket| bucket.name.as_str())
+        self.entries.get(&bucket).map(|bucket| bucket.name.as_str())
     }
 
     /// The policy of a bucket; `None` if it has no entry, as for an unmodified `default`.
-    pub fn policy(&self, bucket: BucketId) -> Option<&Policy> {
-        Some(&self.0.get(&bucket)?.policy)
+    pub fn policy(&self, bucket: BucketId) -> Option<Policy> {
+        Some(self.in_effect(self.entries.get(&bucket)?.policy))
     }
 
     /// The policy that applies to a bucket, also if it has no entry.
     pub(crate) fn policy_in_effect(&self, bucket: BucketId) -> Policy {
-        self.policy(bucket).copied().unwrap_or_else(|| self.initial_policy())
-    }
-
-    /// The buckets of a new cluster with sites, whose default level is `local`.
-    pub(crate) fn for_sites() -> Self {
-        let mut bucket = Bucket::named(DEFAULT_BUCKET);
-        bucket.policy.set_consistency(Consistency::Local);
-        Self(std::iter::once((BucketId::default(), bucket)).collect_map())
-    }
-
-    /// The policy that a bucket starts with. It has the level `local` while `default` has it.
-    fn initial_policy(&self) -> Policy {
-        let mut policy = Policy::default();
-        if self.policy(BucketId::default()).is_some_and(|it| it.consistency() == Consistency::Local)
-        {
-            policy.set_consistency(Consistency::Local);
-        }
-        policy
+        self.policy(bucket).unwrap_or_default()
     }
 
     /// The merge rule for a key, by longest matching prefix.
     pub fn rule(&self, key: &Key) -> Option<Merge> {
-        let rules = &self.0.get(&key.bucket)?.rules;
+        let rules = &self.entries.get(&key.bucket)?.rules;
         // Of two prefixes of the same key, the longer one sorts later.
         let fitting = rules.iter().rev().find(|(start, _)| key.bytes.starts_with(start.as_bytes()));
         fitting.map(|(_, merge)| *merge)
@@ -188,7 +179,10 @@ impl Buckets {
     /// changed. Idempotent. On error, nothing is modified.
     pub fn change(&mut self, change: &BucketChange, replicas: u8) -> Result<bool, Fault> {
         let id = BucketId::named(&change.name);
-        let found = self.0.get(&id);
+        if id == stored::marker_id() {
+            return refuse(format!("the name {} is reserved; choose another", change.name));
+        }
+        let found = self.entries.get(&id);
         if let Some(other) = found.filter(|bucket| bucket.name != change.name) {
             return refuse(format!(
                 "bucket names {} and {} hash to the same id; choose another name",
@@ -199,14 +193,14 @@ impl Buckets {
             if !change.creates && !self.exists(id) {
                 return Err(Fault::NoBucket);
             }
-            if self.0.len() >= BUCKETS_MAX {
+            if self.entries.len() >= BUCKETS_MAX {
                 return refuse(format!(
                     "the cluster already has the maximum of {BUCKETS_MAX} buckets"
                 ));
             }
         }
-        let initial = Bucket { policy: self.initial_policy(), ..Bucket::named(&change.name) };
-        let old = found.unwrap_or(&initial).clone();
+        let initial = Bucket::named(&change.name);
+        let old = Bucket { policy: self.policy_in_effect(id), ..found.unwrap_or(&initial).clone() };
         let base = if change.creates { initial } else { old.clone() };
         let rules = change.rules_after(base.rules)?;
         let new = change.applied_to(base.policy);
@@ -226,7 +220,7 @@ impl Buckets {
         let is_there = self.has(id);
         let new = Bucket { name: old.name.clone(), policy: new, rules };
         if is_there && old == new {
-            return Ok(false);
+            return Ok(self.replace_old_defaults());
         }
         if is_there && change.creates {
             return refuse(format!(
@@ -234,12 +228,13 @@ impl Buckets {
                 change.name
             ));
         }
-        self.0.insert(id, new);
+        self.replace_old_defaults();
+        self.entries.insert(id, new);
         Ok(true)
     }
 
     pub(crate) fn remove(&mut self, bucket: BucketId) {
-        self.0.remove(&bucket);
+        self.entries.remove(&bucket);
     }
 
     /// Applies the bucket's policy to a request: fills in unset options and checks value sizes.
@@ -248,15 +243,10 @@ impl Buckets {
         let Some(bucket) = request.op.bucket().filter(|bucket| !bucket.is_internal()) else {
             return Ok(());
         };
-        let entry = self.policy(bucket);
-        if entry.is_none() && bucket == BucketId::default() {
-            return Ok(());
-        }
-        if entry.is_none() && !self.exists(bucket) {
-            return Err(Fault::NoBucket);
-        }
-        let policy = self.policy_in_effect(bucket);
-        if by_policy && (entry.is_some() || policy != Policy::default()) {
+        let Some(policy) = self.policy(bucket) else {
+            return if self.exists(bucket) { Ok(()) } else { Err(Fault::NoBucket) };
+        };
+        if by_policy {
             let [r, w] = policy.numbers();
             request.level = policy.consistency();
             (request.r, request.w) = (request.r.or(r), request.w.or(w));
@@ -348,6 +338,7 @@ fn refuse<T>(text: String) -> Result<T, Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Consistency;
     use crate::api::WriteContext;
     use crate::api::{Expiry, Item};
     use crate::hash::Key;

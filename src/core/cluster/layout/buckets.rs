@@ -6,7 +6,7 @@ use super::eviction::needs_upgrade;
 use crate::api::search::fields::FieldChoice;
 use crate::api::search::{Definition, IndexChange};
 use crate::api::{BucketChange, Capability, Concurrent, Fault, Mode};
-use crate::cluster::{Context, Layout, LayoutExt};
+use crate::cluster::{Context, Layout, LayoutExt, LayoutSitesExt};
 use crate::hash::{BucketId, Key};
 use crate::time::Mono;
 
@@ -55,6 +55,18 @@ impl Layout {
     /// Whether every read and write of a bucket goes through the log of its partition.
     pub fn is_linearizable(&self, bucket: BucketId) -> bool {
         self.extension.linearizable.contains(&bucket) || self.is_single_partition(bucket)
+    }
+
+    /// Tells the operator which buckets had the default level of an earlier release.
+    pub(crate) fn note_on_old_defaults(&self) -> Option<String> {
+        let names = self.buckets.with_old_default().filter(|_| self.mode() == Mode::Masterless)?;
+        let old = if self.has_sites() { "local" } else { "sloppy" };
+        Some(format!(
+            "the default consistency level is now strict, also in the existing buckets that had \
+             sloppy or local: {}; `peerage bucket set NAME --level {old}` restores that, and any \
+             change of a bucket ends this message",
+            names.join(", ")
+        ))
     }
 
     /// Whether a key's siblings are kept until a write supersedes them.

@@ -142,7 +142,7 @@ impl Layout {
             voters: voters::choose(cluster, &roles),
             table: Vec::new(),
             roles,
-            buckets: if sites.len() > 1 { Buckets::for_sites() } else { Buckets::default() },
+            buckets: Buckets::default(),
             extension: Extension { sites, ..Extension::default() },
         };
         layout.table = layout.place_sites(&[], &layout.roles, |_| replicas, |_| true);

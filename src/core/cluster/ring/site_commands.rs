@@ -213,7 +213,7 @@ fn too_few_nodes(
 
 /// A cluster that gains a site keeps its default level, which then counts replicas of every site.
 fn default_level_advice(layout: &Layout) -> Option<String> {
-    let policy = layout.buckets.policy(BucketId::default()).copied().unwrap_or_default();
+    let policy = layout.buckets.policy_in_effect(BucketId::default());
     let level = policy.consistency();
     (!matches!(level, Consistency::Local | Consistency::One)).then(|| {
         format!(

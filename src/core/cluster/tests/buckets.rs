@@ -37,7 +37,7 @@ fn members_that_change_buckets_at_once_lose_none_of_their_changes() {
         for node in 0..6 {
             for bucket in 0..5 {
                 let found = level_of(&world, node, &format!("b{bucket}"));
-                assert_eq!(found, Some(Level::Sloppy), "seed {seed}: {}", world.describe());
+                assert_eq!(found, Some(Level::Strict), "seed {seed}: {}", world.describe());
             }
             assert!(level_of(&world, node, "common").is_some());
         }

@@ -59,7 +59,7 @@ pub(in crate::redis) const COMMANDS: &[Command] = &[
     write("set", -3, set_with_options).shortcut(Shortcut::Set).says(
         "key value [NX] [XX] [IFEQ old] [GET] \
          [EX seconds] [PX ms] [EXAT second] [PXAT ms] [KEEPTTL]",
-        "writes a key, replacing the versions that this connection read, or else all",
+        "writes a key, replacing its value",
     ),
     write("setex", 4, setex)
         .shortcut(Shortcut::Setex)

@@ -111,8 +111,8 @@ impl Context<'_> {
                 && (!attempts.is_degraded || self.plan_internal(request) == Path::Log)
             {
                 let (left_ms, variation) = (request.left_ms, Some(Variation::BeforeWrite));
-                let probe =
-                    Request { left_ms, variation, context: false, ..Request::new(Op::Get { key }) };
+                let get = Request { level: Consistency::Quorum, ..Request::new(Op::Get { key }) };
+                let probe = Request { left_ms, variation, context: false, ..get };
                 attempts.probed = Some(Box::new(std::mem::replace(request, probe)));
             }
             // A read that meets a silent replica is refused only when its time is up.

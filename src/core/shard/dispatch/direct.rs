@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Shard;
 use crate::api::collection::Kind;
 use crate::api::deadline::Deadline;
-use crate::api::{Capability, Expiry, Policy, Reply, RequestId, WriteContext, databases};
+use crate::api::{Capability, Expiry, Policy, Reply, RequestId, databases};
 use crate::causality::{Entry, Object};
 use crate::cluster::LayoutExt;
 use crate::hash::{BucketId, Key, PartitionId, Token, slot};
@@ -37,13 +37,7 @@ pub trait Direct {
     fn get(&mut self, now: Now, key: &Key) -> Result<Option<Entry>, Declined>;
 
     /// Stores a string without an expiry.
-    fn set(
-        &mut self,
-        now: Now,
-        key: &Key,
-        value: Bytes,
-        context: &WriteContext,
-    ) -> Result<(), Declined>;
+    fn set(&mut self, now: Now, key: &Key, value: Bytes) -> Result<(), Declined>;
 
     /// Replies to a ticket once all that was set is durable. A turn must follow.
     fn acknowledge(&mut self, now: Now, ticket: Ticket);
@@ -117,7 +111,6 @@ impl Shard {
         out: &mut Output,
         key: &Key,
         value: Bytes,
-        context: &WriteContext,
     ) -> Result<(), Declined> {
         let partition = self.direct_partition(key)?;
         let mut cx = self.shared.context(now, table, out);
@@ -129,11 +122,6 @@ impl Shard {
             Some(dot) => Object::of_event(dot),
             None => in_memory(cx.table.get(key).0)?,
         };
-        if *context != WriteContext::Known
-            && stored.dots().any(|dot| *context != WriteContext::Shown(dot))
-        {
-            return Err(Declined);
-        }
         let write = Write::new(key.clone(), Some(value), Expiry::Never, cx.timestamp());
         let owned = cx.partitions.owned_mut(partition).filter(|owned| owned.may(Duty::LeadWrite));
         let WriteEffect::Change(record) =

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::ShardId;
 use super::message::{CallId, Route};
 use crate::causality::{Actor, Dot, Dots, Object};
-use crate::hash::{BucketId, HashedKey, Key, Token};
+use crate::hash::{BucketId, HashedKey, Key, Token, fold};
 
 /// The room for a typical key with one version, in bytes.
 const PACKED_BYTES_LIKELY: usize = 80;
@@ -52,15 +52,15 @@ impl Confirmation {
 }
 
 impl PackedVersions {
-    pub(crate) fn of<'a>(keys: impl ExactSizeIterator<Item = (&'a Key, &'a Object)>) -> Self {
+    pub(crate) fn of<'a>(keys: impl ExactSizeIterator<Item = (&'a Key, Dots)>) -> Self {
         let count = |count: usize| u32::try_from(count).expect("a record is below 2 GiB");
         let mut out = Vec::with_capacity(keys.len() * PACKED_BYTES_LIKELY);
-        for (key, object) in keys {
-            let counts = [key.bucket.0, count(key.bytes.len()), count(object.entries.len())];
+        for (key, dots) in keys {
+            let counts = [key.bucket.0, count(key.bytes.len()), count(dots.len())];
             out.extend_from_slice([key.token.0, key.mark].map(u64::to_le_bytes).as_flattened());
             out.extend_from_slice(counts.map(u32::to_le_bytes).as_flattened());
             out.extend_from_slice(&key.bytes);
-            for Dot { actor, seq } in object.dots() {
+            for Dot { actor, seq } in dots {
                 out.extend_from_slice([actor.0, seq].map(u64::to_le_bytes).as_flattened());
             }
         }
@@ -87,6 +87,13 @@ impl PackedVersions {
     }
 }
 
+/// Stands for the context of a key without versions: a digest of it, with the counter 0, which no
+/// write has.
+pub(crate) fn absence(object: &Object) -> Dot {
+    let digest = object.ctx.iter().fold(0, |digest, (actor, seq)| fold(fold(digest, actor.0), seq));
+    Dot { actor: Actor(digest), seq: 0 }
+}
+
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
@@ -102,7 +109,8 @@ mod tests {
             let entries = (1..=count).flat_map(version).collect();
             (Key::new(BucketId(7), name.into()), Object { entries, ..Object::default() })
         });
-        let packed = PackedVersions::of(keys.iter().map(|(key, object)| (key, object)));
+        let packed =
+            PackedVersions::of(keys.iter().map(|(key, object)| (key, object.dots().collect())));
         let expected = keys.map(|(key, object)| Versions(key, object.dots().collect()));
         assert_eq!(packed.iter().collect::<Vec<_>>(), expected);
         for length in 0..packed.0.len() {

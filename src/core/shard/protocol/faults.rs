@@ -13,7 +13,8 @@ pub(crate) fn unavailable(needed: usize, answered: usize, problems: &[String]) -
         detail.push_str("; ");
     }
     detail.push_str(if needed > 1 {
-        "nothing was applied; retry, or use a lower consistency level"
+        "nothing was applied; retry, or choose the level `available`, at which plain reads and \
+         writes go on without a majority"
     } else {
         "nothing was applied; retry when a replica is available"
     });

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::harness::world::{Faults, World, get, node_id, put};
+use super::harness::world::{self, Faults, World, get, node_id};
 use crate::api::{
     Consistency, Fault, Op, Outcome, Reply, Request, RequestId, WriteContext, Written,
 };
@@ -16,6 +16,10 @@ const FAULTS: Faults = Faults { lost: 0, doubled: 0, delay_us: 300, sync_us: 300
 
 fn world(shards: u16, faults: Faults) -> World {
     World::new(7, 5, shards, 3, 1, faults)
+}
+
+fn put(key: &Key, value: impl Into<Bytes>, context: WriteContext) -> Request {
+    Request { level: Consistency::Sloppy, ..world::put(key, value, context) }
 }
 
 fn written(reply: Reply) -> Written {
@@ -52,8 +56,7 @@ fn with_one_replica(faults: Faults) -> World {
 #[test]
 fn a_rebuilt_replica_learns_what_a_hint_of_its_own_write_has_replaced() {
     let (mut world, key) = (world(1, FAULTS), Key::plain("k"));
-    let set =
-        |value| Request { level: Consistency::Sloppy, ..put(&key, value, WriteContext::Known) };
+    let set = |value| put(&key, value, WriteContext::Known);
     written(world.call(1, set("old")));
     world.run();
     for node in [1, 2] {
@@ -146,7 +149,7 @@ fn a_delete_is_hinted_too_and_hints_of_one_key_merge() {
     }
     // Without a token, the delete would need to read from a majority.
     let op = Op::Delete { key: key.clone(), context: WriteContext::Token(token) };
-    written(world.call(0, Request::new(op)));
+    written(world.call(0, Request { level: Consistency::Sloppy, ..Request::new(op) }));
     assert_eq!(hints(&world), 1);
     world.crash(0);
     world.restart(1);
@@ -216,7 +219,7 @@ fn hints_delayed_by_a_slow_disk_are_delivered_later() {
 #[test]
 fn only_sloppy_writes_are_hinted_and_a_replica_must_lead() {
     let key = Key::plain("k");
-    for level in [Consistency::Quorum, Consistency::Strict, Consistency::All] {
+    for level in [Consistency::default(), Consistency::Quorum, Consistency::All] {
         let mut world = with_one_replica(FAULTS);
         let reply = world.call(0, Request { level, ..put(&key, "v", WriteContext::Known) });
         assert!(matches!(reply, Reply::Fault(Fault::Unavailable { .. })), "{level:?}: {reply:?}");

@@ -1,9 +1,14 @@
 //! Every combination of consistency level, reachable replicas and replica set size, against a
 //! counting oracle.
 
+use std::sync::Arc;
+
 use super::LEVELS;
 use super::harness::world::{Faults, World, delete, get, node_id, put};
-use crate::api::{Consistency, Expiry, Fault, Op, Outcome, Reply, Request, WriteContext};
+use crate::api::{
+    BatchKind, BucketChange, Concurrent, Consistency, Expiry, Fault, Item, Op, Outcome, Reply,
+    Request, WriteContext,
+};
 use crate::cluster::LEVEL_MAX;
 use crate::hash::{Key, PartitionId};
 
@@ -269,26 +274,64 @@ fn the_first_reachable_replica_leads_where_the_coordinator_owns_nothing() {
 }
 
 /// One replica has a delete, another never had the key, and the third still has the value. After a
-/// strict read has found nothing, no later one may find the value.
+/// strict read has found nothing, no later one may find the value. Several reads share a message.
 #[test]
 fn a_key_that_a_strict_read_found_absent_stays_absent() {
-    let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
-    (world.gossips, world.loses_syncs) = (false, true);
-    let key = Key::plain("k");
-    world.cut = [(0, 2), (1, 2)].into();
-    world.publish();
-    assert!(matches!(world.call(0, put(&key, "v", WriteContext::Known)), Reply::Written(_)));
-    world.run_until(world.now.mono.plus_ms(5));
-    world.cut = [(0, 1), (0, 2)].into();
-    let alone = Request { level: Consistency::One, ..delete(&key) };
-    assert!(matches!(world.call(0, alone), Reply::Written(_)));
-    world.run_until(world.now.mono.plus_ms(5));
-    let strict = Request { level: Consistency::Strict, ..get(&key) };
-    for cut in [(0, 1), (0, 2)] {
-        world.cut = [cut].into();
+    for (first_via, reads) in [(2, 1), (2, 2), (0, 1), (0, 2)] {
+        let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+        (world.gossips, world.loses_syncs) = (false, true);
+        let key = Key::plain("k");
+        world.cut = [(0, 2), (1, 2)].into();
         world.publish();
-        let Reply::Read(read) = world.call(2, strict.clone()) else { panic!("it was refused") };
-        assert_eq!(read.siblings, [], "without {cut:?}");
-        world.cut = [(1, 2)].into();
+        assert!(matches!(world.call(0, put(&key, "v", WriteContext::Known)), Reply::Written(_)));
+        world.run_until(world.now.mono.plus_ms(5));
+        world.cut = [(0, 1), (0, 2)].into();
+        let alone = Request { level: Consistency::One, ..delete(&key) };
+        assert!(matches!(world.call(0, alone), Reply::Written(_)));
+        world.run_until(world.now.mono.plus_ms(5));
+        for (via, cut) in [(first_via, [(0, 1), (1, 2)]), (2, [(0, 1), (0, 2)])] {
+            world.cut = cut.into();
+            world.publish();
+            let tickets: Vec<_> = (0..reads).map(|_| world.ask(via, 0, get(&key))).collect();
+            world.run_until(world.now.mono.plus_ms(20));
+            for ticket in tickets {
+                let Reply::Read(read) = &world.replies[&ticket] else { panic!("it was refused") };
+                assert_eq!(read.siblings, [], "{reads} through {via} without {cut:?}");
+            }
+        }
     }
+}
+
+/// The leader of the second write has missed the first.
+#[test]
+fn a_write_without_a_context_replaces_every_acknowledged_sibling() {
+    let key = Key::plain("k");
+    let item = Item::new(key.clone(), "new");
+    let batch = Request::new(Op::Batch { items: vec![item], kind: BatchKind::Any });
+    for write in [put(&key, "new", WriteContext::Known), batch] {
+        let mut world = World::new(1, 3, 1, 3, 1, FAULTS);
+        (world.gossips, world.loses_syncs) = (false, true);
+        let (name, view) = (String::from("default"), Some(Concurrent::Siblings));
+        let change = BucketChange { name, view, ..BucketChange::default() };
+        Arc::make_mut(&mut world.layout).buckets.change(&change, 3).unwrap();
+        world.cut = [(0, 2), (1, 2)].into();
+        world.publish();
+        assert!(matches!(world.call(0, put(&key, "old", WriteContext::Known)), Reply::Written(_)));
+        world.cut.clear();
+        world.publish();
+        assert!(!matches!(world.call(2, write), Reply::Fault(_)));
+        let all = Request { level: Consistency::All, ..get(&key) };
+        let Reply::Read(read) = world.call(0, all) else { panic!("it was refused") };
+        assert_eq!(read.siblings.iter().map(|it| &it.payload[..]).collect::<Vec<_>>(), [b"new"]);
+    }
+}
+
+#[test]
+fn a_number_of_replicas_overrides_the_default_level() {
+    let (mut world, key) = (World::new(1, 3, 1, 3, 1, FAULTS), Key::plain("k"));
+    world.cut = [(0, 1), (0, 2)].into();
+    world.publish();
+    let Reply::Fault(refusal) = world.call(0, get(&key)) else { panic!("it has no majority") };
+    assert!(refusal.to_string().contains("`available`"), "{refusal}");
+    assert!(matches!(world.call(0, Request { r: Some(1), ..get(&key) }), Reply::Read(_)));
 }

@@ -7,6 +7,7 @@
 use super::ShardView;
 use crate::api::{Consistency, Mode, Request};
 use crate::cluster::{Layout, LayoutSitesExt};
+use crate::hash::PartitionId;
 use crate::shard::protocol::BATCH_LOG_BUCKET;
 
 /// How many replicas a request asks for, whatever the size of the replica set.
@@ -67,7 +68,8 @@ impl Demand {
     /// Whether this demand is always exactly one majority, which an entry of the consensus log
     /// meets.
     pub(crate) fn is_simple_majority(self) -> bool {
-        self.number.is_none() && matches!(self.level, Consistency::Sloppy | Consistency::Quorum)
+        self.number.is_none()
+            && matches!(self.level, Consistency::Sloppy | Consistency::Quorum | Consistency::Strict)
     }
 
     /// Whether fallback nodes may store hints in place of replicas.
@@ -99,10 +101,17 @@ impl Demand {
 }
 
 /// Turns `local` and `each` into `quorum` where they add nothing to it: without sites, and where
-/// the log orders every read and write.
+/// the log orders every read and write. So it does with `strict` if `r` asks for less than the
+/// majority that a strict read needs.
 #[inline]
 pub(crate) fn resolve_level(layout: &Layout, request: &mut Request) {
     request.level = request.consistency();
+    if let Some(r) = request.r
+        && request.level == Consistency::Strict
+        && usize::from(r) <= layout.replica_set(PartitionId(0)).len() / 2
+    {
+        request.level = Consistency::Quorum;
+    }
     if Demand::at(request.level).is_by_site()
         && (!layout.has_sites()
             || layout.mode() == Mode::PrimarySecondary

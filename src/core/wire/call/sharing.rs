@@ -117,7 +117,7 @@ impl Call {
             (&self.answer, &request.op)
         {
             let is_blind = !request.previous
-                && !matches!(context, WriteContext::Token(_))
+                && *context == WriteContext::Known
                 && matches!(expiry, Expiry::Never | Expiry::After(1..=SHARED_TTL_MS_MAX));
             is_blind.then_some(Role::VersionedSet)
         } else {

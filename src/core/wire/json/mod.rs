@@ -22,7 +22,6 @@ pub(super) use top::bucket_names;
 use super::call::{self, Call};
 use crate::api::{Fault, Session};
 use crate::limits::{JSON_LINE_BYTES_EXTRA, UNAUTHENTICATED_BYTES_MAX};
-use crate::time::Mono;
 
 /// Cuts a stream into lines and lines into calls.
 #[derive(Debug)]
@@ -60,12 +59,7 @@ impl Decoder {
         is_partial
     }
 
-    pub(super) fn next(
-        &mut self,
-        now: Mono,
-        buffer: &mut BytesMut,
-        session: &mut Session,
-    ) -> Option<Call> {
+    pub(super) fn next(&mut self, buffer: &mut BytesMut, session: &mut Session) -> Option<Call> {
         let line_bytes_max = if session.access.is_authenticated() {
             self.line_bytes_max
         } else {
@@ -91,7 +85,7 @@ impl Decoder {
             );
             return Some(refuse(self.refused.take().unwrap_or(Fault::BadRequest { text })));
         }
-        Some(request::parse(&line, self.value_bytes_max, session, now))
+        Some(request::parse(&line, self.value_bytes_max, session))
     }
 }
 

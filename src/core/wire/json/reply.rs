@@ -29,12 +29,11 @@ use crate::api::collection::{self, Kind};
 use crate::api::search::{Results, Searched};
 use crate::api::{
     Conflicts, Consistency, Explained, Fault, Holding, Outcome, Page, Read, Rejection, Reply, Role,
-    Session, Settled, Verified, Version, Written,
+    Settled, Verified, Version, Written,
 };
 use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::time::Mono;
 use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Contents, Replies, Walked};
 use crate::wire::shown::plain;
@@ -177,7 +176,6 @@ impl Answer {
 pub(in crate::wire) fn encode(
     answer: Answer,
     replies: Replies,
-    session: &mut Session,
     facts: &Facts<'_>,
     out: &mut BytesMut,
 ) {
@@ -190,8 +188,8 @@ pub(in crate::wire) fn encode(
     let mut writer = Writer { out, base64: answer.base64, debug_ignored, shows_heads, in_session };
     match replies {
         Replies::None => writer.immediate(answer.body, facts),
-        Replies::One(reply) => writer.one(answer.body, *reply, session, facts),
-        Replies::Many(replies) => writer.values(answer.body, &replies, session, facts.now.mono),
+        Replies::One(reply) => writer.one(answer.body, *reply, facts),
+        Replies::Many(replies) => writer.values(answer.body, &replies),
         Replies::Walked(walked) => writer.walked(&answer.body, *walked),
         Replies::Evaluated(_) => unreachable!("newline-JSON has no transactions"),
     }
@@ -276,10 +274,10 @@ impl Writer<'_> {
         }
     }
 
-    fn one(&mut self, body: Body, reply: Reply, session: &mut Session, facts: &Facts<'_>) {
+    fn one(&mut self, body: Body, reply: Reply, facts: &Facts<'_>) {
         match (body, reply) {
             (_, Reply::Fault(fault)) => self.fault(&fault),
-            (Body::Get { key }, Reply::Read(it)) => self.value(&key, &it, session, facts.now.mono),
+            (Body::Get { .. }, Reply::Read(it)) => self.value(&it),
             (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
@@ -365,9 +363,8 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn value(&mut self, key: &Key, read: &Read, session: &mut Session, now: Mono) {
-        let Some((value, context)) = plain(read) else { return self.not_found() };
-        session.note_shown(key.token, context, now);
+    fn value(&mut self, read: &Read) {
+        let Some(value) = plain(read) else { return self.not_found() };
         self.base64 |= !is_text(&value);
         self.raw(r#"{"ok":true,"value":"#);
         self.bytes(&value);
@@ -445,7 +442,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn values(&mut self, body: Body, replies: &[Reply], session: &mut Session, now: Mono) {
+    fn values(&mut self, body: Body, replies: &[Reply]) {
         if let Some((explained, contents)) = call::explanation(replies) {
             return self.explained(explained, contents);
         }
@@ -472,15 +469,12 @@ impl Writer<'_> {
                 | Reply::Outcome(_)) => unreachable!("{key:?} was read, not {reply:?}"),
             }
         }
-        self.base64 |= !values.iter().flatten().all(|(value, _)| is_text(value));
+        self.base64 |= !values.iter().flatten().all(|value| is_text(value));
         self.raw(r#"{"ok":true,"values":["#);
-        for (index, (key, value)) in keys.iter().zip(values).enumerate() {
+        for (index, value) in values.into_iter().enumerate() {
             self.comma(index);
             match value {
-                Some((value, context)) => {
-                    session.note_shown(key.token, context, now);
-                    self.bytes(&value);
-                }
+                Some(value) => self.bytes(&value),
                 None => self.raw("null"),
             }
         }
@@ -520,8 +514,7 @@ impl Writer<'_> {
 
     fn page(&mut self, page: &Page, values: bool) {
         let items = page.items.iter().map(|(key, read)| (key, read.as_ref().and_then(plain)));
-        let items: Vec<_> =
-            items.map(|(key, shown)| (key, shown.map(|(value, _)| value))).collect();
+        let items: Vec<_> = items.collect();
         let all_text = items.iter().all(|(key, value)| {
             is_text(&key.bytes) && value.as_ref().is_none_or(|value| is_text(value))
         });

@@ -31,7 +31,6 @@ use crate::limits::{
     BATCH_KEYS_MAX, CHANGE_TIMEOUT_MS, COMMAND_KEYS_MAX, JSON_DEPTH_MAX, KEYS_LIMIT_DEFAULT,
     PAGE_KEYS_MAX, SUMMARY_THRESHOLD_BYTES, VERIFY_TIMEOUT_MS,
 };
-use crate::time::Mono;
 use crate::wire::call::{self, Call, Walk};
 use crate::wire::check::{self, Duplicates};
 use crate::wire::diagnostics::{AuditEvent, Excerpt};
@@ -124,20 +123,14 @@ const CHANGES: [&str; 6] = [
 const NAME_SHOWN_MAX: usize = 128;
 
 /// Parses `line` into a call; an invalid line becomes a call that returns the error.
-pub(super) fn parse(
-    line: &Bytes,
-    value_bytes_max: usize,
-    session: &mut Session,
-    now: Mono,
-) -> Call {
+pub(super) fn parse(line: &Bytes, value_bytes_max: usize, session: &mut Session) -> Call {
     let fields = match fields_of(line) {
         Ok(fields) => fields,
         Err(fault) => return super::refuse(fault),
     };
     let (bucket, base64, witnessed) = (session.bucket, false, None);
     let fields = &fields;
-    let mut parser =
-        Parser { line, fields, bucket, base64, witnessed, value_bytes_max, session, now };
+    let mut parser = Parser { line, fields, bucket, base64, witnessed, value_bytes_max, session };
     let name = match parser.name() {
         Ok(name) => name,
         Err(fault) => return super::refuse(fault),
@@ -199,7 +192,6 @@ struct Parser<'a> {
     witnessed: Option<Box<SessionToken>>,
     value_bytes_max: usize,
     session: &'a mut Session,
-    now: Mono,
 }
 
 impl<'a> Parser<'a> {
@@ -324,14 +316,6 @@ impl<'a> Parser<'a> {
         let mut request = self.request(Op::Put { key, value, context, expiry })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::Set { previous: request.previous })?;
-        // Do this last: it consumes the remembered context, which a refused request must not do.
-        if let Op::Put { key, context, .. } = &mut request.op {
-            if *context == WriteContext::Known {
-                *context = self.session.take_context(key, self.now);
-            } else {
-                self.session.note_written(key);
-            }
-        }
         Ok(Call::one(request, answer))
     }
 
@@ -357,7 +341,6 @@ impl<'a> Parser<'a> {
         let mut request = self.request(Op::Expire { key, expiry, only_if })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::End { previous: request.previous })?;
-        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 
@@ -376,7 +359,6 @@ impl<'a> Parser<'a> {
         let mut request = self.request(Op::Delete { key, context })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::Delete { previous: request.previous })?;
-        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 
@@ -406,7 +388,6 @@ impl<'a> Parser<'a> {
         };
         let request = self.request(check::batch(items, kind, doubles)?)?;
         let answer = self.answer(Body::Bulk { count })?;
-        check::record_writes(self.session, &request.op);
         Ok(Call::one(request, answer))
     }
 

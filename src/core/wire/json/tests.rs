@@ -397,30 +397,6 @@ fn explain_tells_what_every_replica_holds() {
     assert_eq!(answer["replicas"][0]["versions"][0]["dot"], "00000001.7:1");
 }
 
-#[test]
-fn a_plain_write_supersedes_what_the_connection_was_shown() {
-    let mut world = World::new();
-    world.node().add_sibling("k", "v");
-    world.say("{\"cmd\":\"GET\",\"key\":\"k\"}\n{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\"}\n");
-    let Op::Put { context, .. } = world.node().requests.pop().unwrap().op else {
-        panic!("it is a put")
-    };
-    assert!(matches!(context, WriteContext::Shown(_)));
-    // A write consumes the remembered context; a refused request does not.
-    world.say("{\"cmd\":\"GET\",\"key\":\"k\"}\n");
-    world.say("{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\",\"r\":\"x\"}\n");
-    world.say("{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\"}\n");
-    let Op::Put { context, .. } = world.node().requests.pop().unwrap().op else {
-        panic!("it is a put")
-    };
-    assert!(matches!(context, WriteContext::Shown(_)));
-    world.say("{\"cmd\":\"SET\",\"key\":\"k\",\"value\":\"w\"}\n");
-    let Op::Put { context, .. } = world.node().requests.pop().unwrap().op else {
-        panic!("it is a put")
-    };
-    assert_eq!(context, WriteContext::Known);
-}
-
 /// Regression: a SET with a token, a DELETE or a bulk write left an earlier GET's context in place,
 /// so the next plain SET became a sibling of the value that the same connection had just written.
 #[test]
@@ -446,15 +422,15 @@ fn any_write_uses_up_what_was_shown() {
 fn a_level_for_the_connection_holds_for_what_follows() {
     let mut world = World::new();
     let answer = world.say("{\"cmd\":\"CONSISTENCY\"}\n");
-    assert_eq!(answer, "{\"ok\":true,\"level\":\"sloppy\"}\n");
-    let answer = world.say("{\"cmd\":\"CONSISTENCY\",\"level\":\"strict\"}\n");
     assert_eq!(answer, "{\"ok\":true,\"level\":\"strict\"}\n");
+    let answer = world.say("{\"cmd\":\"CONSISTENCY\",\"level\":\"sloppy\"}\n");
+    assert_eq!(answer, "{\"ok\":true,\"level\":\"sloppy\"}\n");
     world.say(
         "{\"cmd\":\"GET\",\"key\":\"k\"}\n{\"cmd\":\"GET\",\"key\":\"k\",\"level\":\"one\"}\n",
     );
     let levels: Vec<Consistency> =
         world.node().requests.iter().map(|request| request.level).collect();
-    assert_eq!(levels, [Consistency::Strict, Consistency::One]);
+    assert_eq!(levels, [Consistency::Sloppy, Consistency::One]);
 }
 
 #[test]

@@ -18,7 +18,7 @@
 //! * scripts of users without a scope, until such a run of that connection is aborted, as by an
 //!   undeclared key;
 //! * `SET` with at most `EX` or `PX`, `DEL` and `EXPIRE` of one key without options, and reads of
-//!   one key. These need `sloppy` or `quorum` and all replicas reachable, without sites, kept
+//!   one key. These need a majority level and all replicas reachable, without sites, kept
 //!   siblings or a merge rule.
 //!
 //! It never contains a key's last `SET`, a `GET` after its last write, or a command with a request
@@ -174,7 +174,7 @@ impl Pipeline {
     /// Finds the first call whose own request does something that the log does not.
     ///
     /// A plain SET has a new timestamp, by which it beats a hint of an older value; so each key's
-    /// last SET stays plain. A GET tells the connection's next write what to replace.
+    /// last SET stays plain. So does a GET after the key's last write, which needs no log.
     fn first_to_stay_plain(&self, run: &Run) -> Option<usize> {
         // The keys that later calls write, and whether one of those is a SET.
         let (mut written, mut found) = (BTreeMap::new(), None);

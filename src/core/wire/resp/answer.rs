@@ -22,7 +22,6 @@ use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::commands::Command;
 use crate::redis::notifications::EventFlags;
 use crate::redis::{Value, rejection_line};
-use crate::time::{Mono, Now};
 use crate::wire::Facts;
 use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Replies, Walked};
@@ -72,13 +71,8 @@ pub(super) enum Body {
     Help(&'static Command),
     /// The number of keys that a DEL removed.
     Deleted,
-    Value {
-        /// The key's token.
-        token: Token,
-    },
-    Values {
-        tokens: Vec<Token>,
-    },
+    Value,
+    Values,
     Size,
     Page,
     Keys,
@@ -209,7 +203,7 @@ pub(in crate::wire) fn encode(
         }
         Replies::None => immediate(&mut writer, answer.body, session.audience, facts),
         Replies::One(reply) => one(&mut writer, answer.body, &reply, session, facts),
-        Replies::Many(replies) => many(&mut writer, answer.body, &replies, session, facts.now),
+        Replies::Many(replies) => many(&mut writer, answer.body, &replies),
         Replies::Evaluated(value) if let Body::WithInfo(info) = &answer.body => {
             info.put(&mut writer, &value, facts);
         }
@@ -279,7 +273,6 @@ fn one(
     session: &mut Session,
     facts: &Facts<'_>,
 ) {
-    let now = facts.now;
     match (body, reply) {
         // Clients send INFO when they connect, so it does without the counts rather than fail.
         (Body::Info(sections, bucket), _) => {
@@ -298,13 +291,11 @@ fn one(
             config::put_unchanged(writer, it, fault, facts);
         }
         (_, Reply::Fault(fault)) => put_fault(writer, fault),
-        (Body::Value { .. }, Reply::Read(read)) if is_collection(read) => {
+        (Body::Value, Reply::Read(read)) if is_collection(read) => {
             put_fault(writer, &Rejection::WrongType.into());
         }
         (Body::Deleted, Reply::BatchWritten { count, .. }) => writer.number((*count).into()),
-        (Body::Value { token }, Reply::Read(read)) => {
-            put_value(writer, token, read, session, now.mono);
-        }
+        (Body::Value, Reply::Read(read)) => put_value(writer, read),
         (Body::Done, Reply::Written(_) | Reply::BatchWritten { .. })
         | (_, Reply::Defined { .. })
         | (Body::DoneOrNull, Reply::Written(_)) => writer.simple("OK"),
@@ -360,17 +351,14 @@ fn is_collection(read: &Read) -> bool {
     kind(read).is_some_and(|kind| kind != Kind::String)
 }
 
-fn put_value(writer: &mut Writer<'_>, token: Token, read: &Read, session: &mut Session, now: Mono) {
+fn put_value(writer: &mut Writer<'_>, read: &Read) {
     match plain(read).filter(|_| !is_collection(read)) {
-        Some((value, context)) => {
-            session.note_shown(token, context, now);
-            writer.bulk(&value);
-        }
+        Some(value) => writer.bulk(&value),
         None => writer.null(),
     }
 }
 
-fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Session, now: Now) {
+fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply]) {
     if let Some((explained, contents)) = call::explanation(replies) {
         return own::put_explained(writer, explained, contents);
     }
@@ -395,11 +383,11 @@ fn many(writer: &mut Writer<'_>, body: Body, replies: &[Reply], session: &mut Se
         (Body::Deleted, None) => {
             writer.number(crate::wire::check::length(hits));
         }
-        (Body::Values { tokens }, None) => {
+        (Body::Values, None) => {
             writer.array(replies.len());
-            for (&token, reply) in tokens.iter().zip(replies) {
+            for reply in replies {
                 let Reply::Read(read) = reply else { unreachable!("a key was read") };
-                put_value(writer, token, read, session, now.mono);
+                put_value(writer, read);
             }
         }
         (Body::Watched(_), None) => writer.simple("OK"),

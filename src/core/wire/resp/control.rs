@@ -50,7 +50,7 @@ impl Planner {
             Control::Flushdb => self.flush(arguments, vec![bucket], session)?,
             Control::Flushall => self.flush(arguments, databases().to_vec(), session)?,
             Control::KvGet => ask(self, own::get(arguments, session)?),
-            Control::KvPut => ask(self, own::put(arguments, self.value_bytes_max, session, now)?),
+            Control::KvPut => ask(self, own::put(arguments, self.value_bytes_max, session)?),
             Control::KvDel => ask(self, own::delete(arguments, session)?),
             Control::KvExplain => ask(self, own::explain(arguments, session)?),
             Control::KvSearch => ask(self, search::plan(arguments, session)?),

@@ -110,10 +110,9 @@ impl Planner {
         &self,
         arguments: Arguments<'_>,
         buckets: Vec<BucketId>,
-        session: &mut Session,
+        session: &Session,
     ) -> Result<Call, Refusal> {
         check_flush_mode(arguments, 1)?;
-        session.forget_reads();
         let template =
             plain(Op::Delete { key: Key::plain(""), context: WriteContext::Known }, session);
         let flush = Flush::new(Request { session: None, ..template }, buckets);

@@ -15,7 +15,6 @@ use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
 use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
-use crate::time::Mono;
 use crate::wire::call::Contents;
 use crate::wire::check;
 
@@ -80,18 +79,12 @@ pub(super) fn get(arguments: Arguments<'_>, session: &Session) -> Result<(Reques
 pub(super) fn put(
     arguments: Arguments<'_>,
     value_bytes_max: usize,
-    session: &mut Session,
-    now: Mono,
+    session: &Session,
 ) -> Result<(Request, Body), Refusal> {
     let key = arguments.key(1)?;
     let value = check::value(arguments.bytes(2), value_bytes_max)?;
     let options = options(arguments, 3, &["context", "level", "w"])?;
-    // Do this last: it consumes the remembered context, which a refused command must not do.
-    let context = match &options.context {
-        Some(context) => context.clone(),
-        None => session.take_context(&key, now),
-    };
-    session.note_written(&key);
+    let context = options.context.clone().unwrap_or_default();
     Ok((
         options.request(Op::Put { key, value, context, expiry: Expiry::Never }, session),
         Body::Written { is_degraded: false },
@@ -101,12 +94,11 @@ pub(super) fn put(
 /// KV.DEL key [CONTEXT context] [LEVEL level] [W replicas].
 pub(super) fn delete(
     arguments: Arguments<'_>,
-    session: &mut Session,
+    session: &Session,
 ) -> Result<(Request, Body), Refusal> {
     let key = arguments.key(1)?;
     let options = options(arguments, 2, &["context", "level", "w"])?;
     let context = options.context.clone().unwrap_or_default();
-    session.note_written(&key);
     Ok((
         options.request(Op::Delete { key, context }, session),
         Body::Written { is_degraded: false },
@@ -390,14 +382,8 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_a_context_takes_that_of_its_connection() {
+    fn a_write_has_only_the_context_that_it_names() {
         let mut world = World::new();
-        world.node().add_sibling("k", "a");
-        say(&mut world, "GET k");
-        say(&mut world, "KV.PUT k v LEVEL nonsense");
-        say(&mut world, "KV.PUT k v");
-        let Op::Put { context, .. } = last(&mut world).op else { panic!() };
-        assert!(matches!(context, WriteContext::Shown(_)), "{context:?}");
         say(&mut world, "KV.PUT k v CONTEXT \"\"");
         let Op::Put { context, .. } = last(&mut world).op else { panic!() };
         assert_eq!(context, WriteContext::Token(bytes::Bytes::new()));
@@ -430,7 +416,7 @@ mod tests {
     #[test]
     fn a_level_holds_for_what_follows() {
         let mut world = World::new();
-        assert_eq!(say(&mut world, "KV.CONSISTENCY"), "$6\r\nsloppy\r\n");
+        assert_eq!(say(&mut world, "KV.CONSISTENCY"), "$6\r\nstrict\r\n");
         assert_eq!(say(&mut world, "KV.CONSISTENCY LEVEL Quorum"), "$6\r\nquorum\r\n");
         say(&mut world, "GET k");
         assert_eq!(last(&mut world).level, Consistency::Quorum);

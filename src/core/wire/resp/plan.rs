@@ -187,7 +187,7 @@ impl Planner {
             return Ok(self.immediate(Body::Simple("QUEUED")));
         }
         match command.route {
-            Route::Shortcut(shortcut) => self.shortcut(command, shortcut, arguments, session, now),
+            Route::Shortcut(shortcut) => self.shortcut(command, shortcut, arguments, session),
             Route::Control(Control::Multi) => Ok(self.multi(session, id)),
             Route::Control(control) => self.control(command, control, arguments, session, now),
             Route::Transaction | Route::Refused(_) => self.single(command, arguments, session),

@@ -9,7 +9,6 @@ use crate::limits::BATCH_KEYS_MAX;
 use crate::redis::commands::{Command, Shortcut};
 use crate::redis::options::{self, ExpiryOption, SetOptions};
 use crate::redis::{Arguments, Refusal, wrong_number};
-use crate::time::Mono;
 use crate::wire::call::Call;
 use crate::wire::check;
 
@@ -19,10 +18,9 @@ impl Planner {
         command: &Command,
         shortcut: Shortcut,
         arguments: Arguments<'_>,
-        session: &mut Session,
-        now: Mono,
+        session: &Session,
     ) -> Result<Call, Refusal> {
-        let mut planned = self.parse_shortcut(command, shortcut, arguments, session, now);
+        let mut planned = self.parse_shortcut(command, shortcut, arguments, session);
         if let Ok(call) = &mut planned
             && (arguments.bucket.is_single_partition()
                 || session.linearizable.contains(&session.bucket))
@@ -37,8 +35,7 @@ impl Planner {
         command: &Command,
         shortcut: Shortcut,
         arguments: Arguments<'_>,
-        session: &mut Session,
-        now: Mono,
+        session: &Session,
     ) -> Result<Call, Refusal> {
         let (key, context) = (|| arguments.key(1), WriteContext::Known);
         let value = || check::value(arguments.bytes(2), self.value_bytes_max);
@@ -47,9 +44,9 @@ impl Planner {
             Shortcut::Mget => return self.mget(arguments, session),
             Shortcut::Mset => return self.mset(command, arguments, session),
             Shortcut::Del => return self.del(arguments, session),
-            Shortcut::Set => return self.set(arguments, session, now),
+            Shortcut::Set => return self.set(arguments, session),
             Shortcut::Setex => {
-                return self.put(arguments, 3, options::of_setex(arguments)?, session, now);
+                return self.put(arguments, 3, options::of_setex(arguments)?, session);
             }
             Shortcut::Getex => return self.getex(command, arguments, session),
             Shortcut::Getset => {
@@ -62,7 +59,6 @@ impl Planner {
             Shortcut::Expire => {
                 let (expiry, only_if) = options::of_expire(arguments)?;
                 let op = Op::Expire { key: key()?, expiry, only_if };
-                check::record_writes(session, &op);
                 return Ok(self.one(request(op, session), Body::Changed));
             }
             Shortcut::Setnx => {
@@ -88,16 +84,14 @@ impl Planner {
     }
 
     fn get(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
-        let key = arguments.key(1)?;
-        let token = key.token;
-        Ok(self.one(plain(Op::Get { key }, session), Body::Value { token }))
+        Ok(self.one(plain(Op::Get { key: arguments.key(1)? }, session), Body::Value))
     }
 
     fn getex(
         &self,
         command: &Command,
         arguments: Arguments<'_>,
-        session: &mut Session,
+        session: &Session,
     ) -> Result<Call, Refusal> {
         match ExpiryOption::in_getex(arguments)?.of_getex(arguments) {
             Ok(None) => self.get(arguments, session),
@@ -110,15 +104,10 @@ impl Planner {
         }
     }
 
-    fn set(
-        &self,
-        arguments: Arguments<'_>,
-        session: &mut Session,
-        now: Mono,
-    ) -> Result<Call, Refusal> {
+    fn set(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let options = SetOptions::parse(arguments)?;
         if !options.reads() {
-            return self.put(arguments, 2, options.expiry, session, now);
+            return self.put(arguments, 2, options.expiry, session);
         }
         let SetOptions { condition, expiry, previous } = options;
         let key = arguments.key(1)?;
@@ -127,7 +116,6 @@ impl Planner {
             Some(condition) => {
                 Op::Conditional(Box::new(api::Command::Set { key, value, expiry, condition }))
             }
-            // The client is shown the replaced value, so the write may replace all siblings.
             None => Op::Put { key, value, context: WriteContext::Known, expiry },
         };
         Ok(if previous {
@@ -143,28 +131,25 @@ impl Planner {
         arguments: Arguments<'_>,
         index: usize,
         expiry: Expiry,
-        session: &mut Session,
-        now: Mono,
+        session: &Session,
     ) -> Result<Call, Refusal> {
         let key = arguments.key(1)?;
         let value = check::value(arguments.bytes(index), self.value_bytes_max)?;
-        let context = session.take_context(&key, now);
+        let context = WriteContext::Known;
         Ok(self.one(plain(Op::Put { key, value, context, expiry }, session), Body::Done))
     }
 
     #[inline(always)]
-    fn write(&self, op: Op, body: Body, session: &mut Session) -> Call {
-        check::record_writes(session, &op);
+    fn write(&self, op: Op, body: Body, session: &Session) -> Call {
         self.one(plain(op, session), body)
     }
 
     /// A write that returns the value it replaced, or the value whose expiry it changes.
-    fn showing(&self, op: Op, session: &mut Session) -> Call {
-        check::record_writes(session, &op);
+    fn showing(&self, op: Op, session: &Session) -> Call {
         self.one(Request { previous: true, ..plain(op, session) }, Body::Previous)
     }
 
-    fn del(&self, arguments: Arguments<'_>, session: &mut Session) -> Result<Call, Refusal> {
+    fn del(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let mut keys = arguments.keys_from(1)?;
         // The deletes run concurrently, so a key that is named twice could be counted twice.
         if keys.len() > BATCH_KEYS_MAX {
@@ -177,24 +162,20 @@ impl Planner {
         }
         let delete = |key| plain(Op::Delete { key, context: WriteContext::Known }, session);
         let requests: Vec<Request> = keys.into_iter().map(delete).collect();
-        for request in &requests {
-            check::record_writes(session, &request.op);
-        }
         Ok(Call::many(requests, self.answer(Body::Deleted)))
     }
 
     fn mget(&self, arguments: Arguments<'_>, session: &Session) -> Result<Call, Refusal> {
         let keys = arguments.keys_from(1)?;
-        let tokens = keys.iter().map(|key| key.token).collect();
         let requests = keys.into_iter().map(|key| plain(Op::Get { key }, session)).collect();
-        Ok(Call::many(requests, self.answer(Body::Values { tokens })))
+        Ok(Call::many(requests, self.answer(Body::Values)))
     }
 
     fn mset(
         &self,
         command: &Command,
         arguments: Arguments<'_>,
-        session: &mut Session,
+        session: &Session,
     ) -> Result<Call, Refusal> {
         if arguments.len().is_multiple_of(2) {
             return Err(wrong_number(command.name));
@@ -206,7 +187,6 @@ impl Planner {
             items.push(Item::new(check::key(arguments.bucket, key)?, value));
         }
         let op = check::mset(items)?;
-        check::record_writes(session, &op);
         Ok(self.one(request(op, session), Body::Done))
     }
 }

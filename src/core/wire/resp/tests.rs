@@ -387,49 +387,6 @@ fn faults_have_their_first_word() {
 }
 
 #[test]
-fn a_read_and_a_write_on_one_connection_belong_together() {
-    let mut world = World::new();
-    world.node().add_sibling("k", "v");
-    let contexts = |world: &mut World| -> Vec<WriteContext> {
-        let requests = std::mem::take(&mut world.node().requests);
-        let contexts = requests.into_iter().filter_map(|request| match request.op {
-            Op::Put { context, .. } | Op::Delete { context, .. } => Some(context),
-            Op::Get { .. }
-            | Op::Expire { .. }
-            | Op::Batch { .. }
-            | Op::Scan(_)
-            | Op::Count { .. }
-            | Op::Explain { .. }
-            | Op::Verify { .. }
-            | Op::Outcome { .. }
-            | Op::Search(_)
-            | Op::Define(_)
-            | Op::Conditional(_)
-            | Op::Conflicts { .. } => None,
-        });
-        contexts.collect()
-    };
-    world.say(&command(&["GET", "k"]));
-    world.say(&command(&["SET", "k", "w"]));
-    assert!(matches!(contexts(&mut world)[..], [WriteContext::Shown(_)]));
-    world.say(&command(&["SET", "k", "w"]));
-    world.say(&command(&["GET", "k"]));
-    world.say(&command(&["DEL", "k"]));
-    assert_eq!(contexts(&mut world), [WriteContext::Known, WriteContext::Known]);
-    // A batch writes too.
-    world.node().add_sibling("k", "v");
-    world.say(&command(&["GET", "k"]));
-    world.say(&command(&["MSET", "k", "w"]));
-    world.say(&command(&["SET", "k", "x"]));
-    assert_eq!(contexts(&mut world), [WriteContext::Known]);
-    // STRLEN shows a length, no value.
-    world.node().add_sibling("k", "v");
-    world.say(&command(&["STRLEN", "k"]));
-    world.say(&command(&["SET", "k", "w"]));
-    assert_eq!(contexts(&mut world), [WriteContext::Known]);
-}
-
-#[test]
 fn a_batch_takes_the_last_of_several_values_for_one_key() {
     let mut world = World::new();
     check_on(&mut world, &[("MSET a 1 a 2", "+OK\r\n"), ("GET a", "$1\r\n2\r\n")]);

@@ -323,7 +323,7 @@ impl Planner {
         call
     }
 
-    fn run(&mut self, mut transaction: Transaction, session: &mut Session) -> Call {
+    fn run(&mut self, mut transaction: Transaction, session: &Session) -> Call {
         if only_reads(&transaction) {
             return self.read(transaction, None, session);
         }
@@ -331,7 +331,6 @@ impl Planner {
         let resumes = self.transactions.remember_scripts(&transaction);
         self.transactions.is_paused = resumes;
         let op = Op::Conditional(Box::new(api::Command::Transaction(transaction)));
-        check::record_writes(session, &op);
         self.one(request(op, session), Body::Evaluated { resumes })
     }
 }

@@ -99,31 +99,16 @@ fn a_redis_client_has_its_session_with_its_connection() {
     assert!(matches!(other.node().requests.last().unwrap().op, Op::Get { .. }));
 }
 
-/// Whether the last write replaces only the value that its client read.
-fn replaces_what_was_shown(world: &mut World) -> bool {
-    let Op::Put { context, .. } = &world.node().requests.last().unwrap().op else { panic!() };
-    matches!(context, WriteContext::Shown(_))
-}
-
 #[test]
-fn an_answer_that_comes_after_the_next_write_of_its_key_shows_nothing_to_a_later_one() {
-    let json = |cmd: &str| format!("{{\"cmd\":\"{cmd}\",\"key\":\"k\",\"value\":1}}\n");
-    let resp = |cmd: &str| format!("{cmd} k{}\r\n", if cmd == "SET" { " 1" } else { "" });
-    let protocols: [&dyn Fn(&str) -> String; 2] = [&json, &resp];
-    for said in protocols {
-        let (get, set) = (said("GET").replace(",\"value\":1", ""), said("SET"));
+fn an_earlier_read_of_its_connection_is_not_the_context_of_a_write() {
+    let json =
+        ["{\"cmd\":\"GET\",\"key\":\"k\"}\n", "{\"cmd\":\"SET\",\"key\":\"k\",\"value\":1}\n"];
+    for [read, write] in [json, ["GET k\r\n", "SET k 1\r\n"], ["MGET k j\r\n", "KV.PUT k 1\r\n"]] {
         let mut world = World::new();
-        world.say(&set);
-        for (pipelined, is_shown) in [
-            (get.clone(), true),
-            (format!("{get}{set}"), false),
-            (format!("{get}{set}{get}"), true),
-            (format!("{get}{get}{set}"), false),
-            (format!("{set}{get}"), true),
-        ] {
-            world.pipeline(&pipelined);
-            world.say(&set);
-            assert_eq!(replaces_what_was_shown(&mut world), is_shown, "{pipelined}");
-        }
+        world.node().add_sibling("k", "v");
+        world.say(read);
+        world.say(write);
+        let Op::Put { context, .. } = &world.node().requests.last().unwrap().op else { panic!() };
+        assert_eq!(*context, WriteContext::Known, "{write}");
     }
 }

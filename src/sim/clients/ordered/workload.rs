@@ -3,7 +3,7 @@
 //! Outside primary-secondary mode and linearizable buckets it draws only what is promised to be
 //! linearizable there: no plain SET, and a plain DELETE only of a lock.
 
-use peerage_core::api::{Level, Mode};
+use peerage_core::api::{Consistency, Mode};
 use peerage_core::hash::Key;
 use rand::RngExt as _;
 
@@ -14,7 +14,7 @@ use crate::scenario::{Context, Request};
 
 impl Workload<'_> {
     /// The next operation of a random client, if it is to be on an ordered key.
-    pub(crate) fn draw_ordered(&mut self) -> Option<(Request, Level)> {
+    pub(crate) fn draw_ordered(&mut self) -> Option<(Request, Consistency)> {
         let has_primary = self.options.log.mode == Mode::PrimarySecondary;
         let share = self.options.log.conditional;
         if !has_primary && (share == 0 || self.draw_below(100) >= share) {
@@ -33,10 +33,14 @@ impl Workload<'_> {
         };
         let is_read = matches!(request, Request::Get { .. });
         let level = match self.draw_below(10) {
-            0 if orders_all || is_read => Level::One,
-            1 => Level::All,
-            _ if is_read && !orders_all => Level::Strict,
-            _ => Level::Quorum,
+            0 if orders_all || is_read => Consistency::One,
+            1 => Consistency::All,
+            _ if is_read && !orders_all && self.is_available => Consistency::Available,
+            _ if is_read && !orders_all => Consistency::Strict,
+            // A conditional write goes through the log at `local` too.
+            _ if self.is_local && matches!(request, Request::Conditional(_)) => Consistency::Local,
+            2..4 => Consistency::Quorum,
+            _ => Consistency::Strict,
         };
         Some((request, level))
     }

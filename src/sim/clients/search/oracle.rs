@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::{Key, PartitionId};
 use peerage_core::limits::SEARCH_HITS_MAX;
 use peerage_core::search::naive::number_in;
@@ -77,8 +77,8 @@ pub(crate) struct Term {
 }
 
 impl Probe {
-    pub(crate) fn new(client: usize, began_us: u64, level: Level) -> Self {
-        let reader = Reader { began_us, majority: level != Level::One };
+    pub(crate) fn new(client: usize, began_us: u64, level: Consistency) -> Self {
+        let reader = Reader { began_us, majority: level != Consistency::One };
         Self { client, reader, shape: Shape::Some, is_fresh: false, session: None }
     }
 

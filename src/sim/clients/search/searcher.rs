@@ -1,7 +1,7 @@
 //! The client that turns search on and then searches, through every node and at every level.
 
 use peerage_core::api::search::IndexKind;
-use peerage_core::api::{Capability, Level};
+use peerage_core::api::{Capability, Consistency};
 use peerage_core::cluster::{ExtensionExt, LayoutExt};
 use peerage_core::hash::{BucketId, Key};
 use rand::RngExt as _;
@@ -32,7 +32,13 @@ impl Searcher {
         let client = self.client;
         let mut rng = io.env.rng_now(Family::Wire, client, 2);
         let place = rng.random_range(0..io.hosts.len());
-        let level = [Level::One, Level::Quorum, Level::Quorum, Level::All][rng.random_range(0..4)];
+        let level = [
+            Consistency::One,
+            Consistency::Quorum,
+            Consistency::Strict,
+            Consistency::Strict,
+            Consistency::All,
+        ][rng.random_range(0..5)];
         let mut probe = Probe::new(client, io.env.now_us, level);
         let word = |back: u64| format!("w{}", io.truth.writes.saturating_sub(back));
         let words = format!("{} OR {} OR w1*", word(0), word(rng.random_range(0..30)));

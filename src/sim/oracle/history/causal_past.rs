@@ -43,7 +43,7 @@ impl History {
         let write = mint.write.and_then(|id| self.writes.get(&id));
         let told: VersionVector = match write.map(|write| &write.claim) {
             Some(Claim::Seen(seen)) => seen.surely.iter().copied().collect(),
-            Some(Claim::Known | Claim::Forged(_) | Claim::Shown(_)) | None => VersionVector::new(),
+            Some(Claim::Known | Claim::Forged(_)) | None => VersionVector::new(),
         };
         let is_known = |dot: &&Dot| at_leader.contains(dot) || told.covers(**dot);
         past.iter().filter(|dot| !is_known(dot)).copied().collect()
@@ -76,7 +76,7 @@ impl History {
         ids.filter_map(|id| self.writes.get(id))
             .filter(|write| write.fate == Fate::Open)
             .filter_map(|write| match &write.claim {
-                Claim::Seen(Seen { at_most, .. }) | Claim::Shown(at_most) => Some(at_most),
+                Claim::Seen(Seen { at_most, .. }) => Some(at_most),
                 Claim::Known | Claim::Forged(_) => None,
             })
             .flatten()

@@ -6,11 +6,7 @@ use super::{History, WriteId};
 use crate::trace::excuses::{Cause, Reason};
 
 pub(super) const EXPIRED_LOSER: Reason = Reason::anomaly("a loser expired with its winner");
-pub(super) const DROPPED_LOSER: Reason =
-    Reason::loss("a write dropped an unseen loser at the limit on losers");
 pub(super) const FORFEIT: Reason = Reason::loss("a forged context removed a value");
-pub(super) const FORGOTTEN_READ: Reason =
-    Reason::anomaly("a write replaced an unseen value after its connection forgot a read");
 const OVERTAKEN: Reason = Reason::anomaly("a plain delete overtook a write of the log");
 const EMPTY_RETRY: Reason = Reason::anomaly("the copies of an empty retry counted for its write");
 

@@ -217,7 +217,6 @@ mod tests {
                 value: Some(value),
                 expiry_ms: if index == 0 { 0 } else { 100 },
                 replaced: &dots[..index],
-                at_the_cap: false,
                 request: None,
                 write: Some(id),
             });
@@ -259,7 +258,6 @@ mod tests {
             value: Some(&values[1]),
             expiry_ms: 900,
             replaced: &[],
-            at_the_cap: false,
             request: None,
             write: Some(WriteId(2)),
         });
@@ -287,7 +285,6 @@ mod tests {
                 value: None,
                 expiry_ms: 0,
                 replaced: &[],
-                at_the_cap: false,
                 request: Some(RequestId(9)),
                 write: None,
             };

@@ -39,7 +39,7 @@ use crate::scenario::sites::SITES_MAX;
 use crate::trace::excuses::{Cause, Excuses, LOST_WRITE};
 use causal_past::join_shown;
 use dots::Dots;
-use exemptions::{DROPPED_LOSER, FORFEIT, FORGOTTEN_READ};
+use exemptions::FORFEIT;
 pub(crate) use reach::{Reach, Read};
 pub use scans::Scan;
 pub use sessions::Witnessed;
@@ -66,10 +66,6 @@ pub enum Claim {
     Known,
     /// A context token: the values that the writer read, and everything that they superseded.
     Seen(Seen),
-    /// An implicit context: the one value that the writer read, and anything that it may have
-    /// superseded. A coordinator that has not seen the event keeps it as a sibling, because a
-    /// version vector cannot name an event without its predecessors.
-    Shown(Dots),
     /// A forged token, which covers these present or future events. The writer is to blame for any
     /// resulting loss in this key; other keys must lose nothing.
     Forged(VersionVector),
@@ -147,8 +143,6 @@ pub struct History {
     named: BTreeMap<WriteId, RequestId>,
     /// Writes that only change an expiry, by request id, since their value does not identify them.
     renewals: BTreeMap<(Key, RequestId), WriteId>,
-    /// For each write after a plain read, until when its connection must remember that read.
-    pub(crate) shown_until_us: BTreeMap<WriteId, u64>,
     /// Writes of a batch, which must be applied once the batch is logged.
     owed: BTreeSet<WriteId>,
 }
@@ -266,8 +260,6 @@ pub struct Mint<'a> {
     pub expiry_ms: u64,
     /// The siblings that the event superseded.
     pub replaced: &'a [Dot],
-    /// Whether the sibling limit may have made it drop losing siblings that no client had seen.
-    pub at_the_cap: bool,
     /// The request id, if the client sent one.
     pub request: Option<RequestId>,
     /// The client write that it executes, if the value identifies one.
@@ -342,23 +334,12 @@ impl History {
                     copies.extend(at_most.difference(&past));
                     Some(at_most)
                 }
-                Claim::Shown(at_most) => {
-                    let until_us = mint.write.and_then(|id| self.shown_until_us.get(&id));
-                    let forgotten_us = until_us.copied().filter(|&us| us < self.now_us);
-                    let cause = forgotten_us
-                        .filter(|_| has_unseen(at_most))
-                        .map(|us| Cause::new("a bound on remembered reads", us..=self.now_us));
-                    self.excuses.grant(FORGOTTEN_READ, Some(key), cause);
-                    forgotten_us.is_none().then_some(at_most)
-                }
             };
             if let Some(at_most) = at_most {
                 perhaps.extend(at_most);
                 let is_seen = |it| at_most.contains(it) || gone.contains(it) || forged.covers(*it);
                 if let Some(&unseen) = mint.replaced.iter().find(|&dot| !is_seen(dot)) {
-                    // The cap on losing values does not apply to a write with a context.
-                    let may_drop = mint.at_the_cap && matches!(write.claim, Claim::Shown(_));
-                    self.on_unseen_dropped(&mint, unseen, may_drop);
+                    self.on_unseen_dropped(&mint, unseen);
                 } else if has_unseen(at_most) {
                     let cause = Cause::new("a forged context", write.began_us..=self.now_us);
                     self.excuse(FORFEIT, key, Some(cause));
@@ -405,13 +386,10 @@ impl History {
         self.expire_retry((partition, dot), mint.request);
     }
 
-    fn on_unseen_dropped(&mut self, mint: &Mint<'_>, unseen: Dot, may_drop: bool) {
-        let cause = Cause::new("a write without a context", self.now_us..=self.now_us);
-        if !self.excuse(DROPPED_LOSER, mint.key, may_drop.then_some(cause.at(mint.place))) {
-            let text = format!("{} replaced {unseen}, which its writer had not seen", mint.dot);
-            let written_us = self.minted_us(mint.partition, unseen);
-            self.violate_write("D2 no concurrent write is dropped", mint.key, written_us, text);
-        }
+    fn on_unseen_dropped(&mut self, mint: &Mint<'_>, unseen: Dot) {
+        let text = format!("{} replaced {unseen}, which its writer had not seen", mint.dot);
+        let written_us = self.minted_us(mint.partition, unseen);
+        self.violate_write("D2 no concurrent write is dropped", mint.key, written_us, text);
     }
 
     /// Takes back an event that no disk has stored, because its dot is about to name another.

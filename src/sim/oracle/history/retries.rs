@@ -178,7 +178,6 @@ mod tests {
                 value: Some(&value),
                 expiry_ms: 0,
                 replaced: &[],
-                at_the_cap: false,
                 request: Some(RequestId(9)),
                 write: Some(WriteId(1)),
             });

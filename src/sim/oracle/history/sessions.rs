@@ -140,7 +140,6 @@ mod tests {
                 value: Some(value),
                 expiry_ms: 0,
                 replaced: &dots[..index],
-                at_the_cap: false,
                 request: None,
                 write: Some(WriteId(dot.seq)),
             });
@@ -171,7 +170,6 @@ mod tests {
             value: Some(&newest),
             expiry_ms: 0,
             replaced: &[],
-            at_the_cap: false,
             request: None,
             write: Some(WriteId(3)),
         });

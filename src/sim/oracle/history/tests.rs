@@ -32,7 +32,6 @@ fn two_writes(replaced: &[Dot], claim: Claim) -> (History, Key) {
             value: Some(&value(id)),
             expiry_ms: 0,
             replaced,
-            at_the_cap: false,
             request: None,
             write: Some(WriteId(id)),
         });
@@ -72,7 +71,6 @@ fn a_dot_issued_twice_is_a_violation() {
         value: None,
         expiry_ms: 0,
         replaced: &[],
-        at_the_cap: false,
         request: None,
         write: None,
     };
@@ -112,7 +110,6 @@ fn later_writes_do_not_inherit_a_past_lost_to_corruption() {
             value: Some(&value(3)),
             expiry_ms: 0,
             replaced: &[dot(2, 1)],
-            at_the_cap: false,
             request: None,
             write: Some(WriteId(3)),
         });
@@ -223,7 +220,6 @@ fn batch() -> (History, [Key; 2]) {
             value: Some(&value(id)),
             expiry_ms: 0,
             replaced: &[],
-            at_the_cap: false,
             request: None,
             write: Some(WriteId(id)),
         });
@@ -322,7 +318,6 @@ fn a_delete_covers_another_attempt_only_through_its_retry_marker() {
                 value,
                 expiry_ms: 0,
                 replaced,
-                at_the_cap: false,
                 request: None,
                 write: None,
             });

@@ -94,7 +94,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
-    use peerage_core::api::Level;
+    use peerage_core::api::Consistency;
 
     use super::*;
     use crate::scenario::options::Options;
@@ -113,7 +113,7 @@ mod tests {
         let value = "v".repeat(1_000).into();
         let request = Request::Set { key, value, context: Context::Absent, ttl_us: 0 };
         let operation =
-            Operation { client: 0, via: Some(0), request, level: Level::One, expect: None };
+            Operation { client: 0, via: Some(0), request, level: Consistency::One, expect: None };
         world.with_clients(|clients, io| clients.submit(io, operation));
         world.run_until(world.env.now_us + 3_000_000);
         world

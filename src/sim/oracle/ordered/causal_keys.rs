@@ -83,7 +83,6 @@ impl Ordered {
                     value: entry.map(|entry| &entry.payload),
                     expiry_ms: entry.map_or(0, |entry| entry.expiry_ms),
                     replaced: &replaced,
-                    at_the_cap: false,
                     request: slot
                         .iter()
                         .flat_map(|it| &it.requests)

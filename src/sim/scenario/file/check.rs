@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use peerage_core::api::{Consistency, Mode};
+use peerage_core::api::Mode;
 use peerage_core::hash::Key;
 
 use super::fields::Parser;
 use crate::scenario::keyspace::bucket_of;
-use crate::scenario::options::Options;
 use crate::scenario::{Action, Answered, Expectation, Operation, Request, Step};
 
 /// A write step of the file.
@@ -42,35 +41,6 @@ pub(super) fn answer_fits(
         ) => {
             parser.error(at, format!("`{word}` returns no values; expect ok, refused or unknown"));
         }
-    }
-}
-
-/// Notes which clients use `local`, `each` or `available`, and checks the level of each step.
-/// `levels` has the level that each step asks for, by its byte offset.
-pub(super) fn find_local_clients(
-    parser: &Parser<'_>,
-    options: &mut Options,
-    steps: &[(usize, Step)],
-    levels: &BTreeMap<usize, Consistency>,
-) {
-    let asked = steps.iter().filter_map(|(at, step)| match &step.action {
-        Action::Ask(operation) => Some((*at, operation, *levels.get(at)?)),
-        Action::Fault(_) => None,
-    });
-    options
-        .assign_levels(&asked.clone().map(|(_, it, level)| (it.client, level)).collect::<Vec<_>>());
-    for (at, operation, level) in asked.filter(|(_, it, level)| options.consistency(it) != *level) {
-        let text = if [level, options.consistency(operation)].contains(&Consistency::Available) {
-            "`available` is for the first 128 clients, and a client that uses it cannot use \
-             `strict` or `each` too; give this step to another client"
-        } else if matches!(level, Consistency::Local | Consistency::Each) {
-            "`local` and `each` are for the first 128 clients, and `each` is not for a key \
-             that a log orders"
-        } else {
-            "a client that uses `local` or `each` cannot use `sloppy` or `strict` too; give \
-             this step to another client"
-        };
-        parser.error(at, text);
     }
 }
 

@@ -96,9 +96,8 @@ impl Reader {
         if let Some(what) = typed::obstacle(request) {
             return self.obstacles.push((fields.at, what));
         }
-        let level = self.levels.get(&fields.at).filter(|_| fields.table.contains_key("level"));
-        let mut setup: Vec<Words> =
-            level.or(self.given_level.as_ref()).map(|&it| choose(it)).into_iter().collect();
+        let level = fields.table.contains_key("level").then_some(operation.level);
+        let mut setup: Vec<Words> = level.or(self.given_level).map(choose).into_iter().collect();
         if request.keys().first().and_then(|key| bucket_of(key)) == Some("lin") {
             setup.push(words::of(&["KV.BUCKET", "lin"]));
             if !self.cluster.has_bucket("lin") {

@@ -150,12 +150,11 @@ pub(super) const SETTINGS: &[Setting] = &[
     setting("disk", "capacity", ANY, |o| Slot::Long(&mut o.disk.capacity)),
     // Random clients.
     setting("random", "clients", (0, 1_000), |o| Slot::Size(&mut o.clients)),
-    // How many of the random clients mostly use `local`, and sometimes `each`, in place of `sloppy`
-    // and `strict`.
+    // How many of the random clients mostly use `local`, and sometimes `each`.
     setting("random", "local_clients", (0, 64), |o| {
         Slot::Byte(&mut o.log.extras.random_local_clients)
     }),
-    // How many of the random clients mostly use `available`, and never `strict`.
+    // How many of the random clients mostly use `available`.
     setting("random", "available_clients", (0, 64), |o| {
         Slot::Byte(&mut o.log.extras.random_available_clients)
     }),

@@ -18,8 +18,6 @@
 //!
 //! On a `log:` key, give `delete` and `expire` the level `quorum`: at `local` they bypass the log,
 //! and are not linearizable.
-//!
-//! A client that uses `local` or `each` cannot also use `sloppy` or `strict`.
 
 use peerage_core::limits::REPLICAS_MAX;
 

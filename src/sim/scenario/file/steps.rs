@@ -7,7 +7,7 @@
 //! | `name` | the scenario's title; required |
 //! | `clients` | the only client names that steps may use; by default any |
 //! | `planted` | a bug to plant, in a build with the feature `planted-bugs` |
-//! | `level` in `[cluster]` | the default consistency level: `sloppy`, or with sites `local` |
+//! | `level` in `[cluster]` | the consistency level of steps that name none; by default `strict` |
 //! | `faults` in `[random]` | random faults by name, such as `["crash", "dup"]` |
 //!
 //! A fault that is only named in `faults` occurs every 5 s (`"crash"`) or in 1 % of messages
@@ -97,7 +97,7 @@ use crate::scenario::ordered::{Conditional, Verb};
 use crate::scenario::outage::Outage;
 use crate::scenario::redis::workload::Workload;
 use crate::scenario::rehearsal::{Cluster, Lines, Rehearsal, Traffic, Warning};
-use crate::scenario::sites::{Sites, level_for};
+use crate::scenario::sites::Sites;
 use crate::scenario::{
     Action, Answered, Context, Expectation, ONLY_IF, Operation, OptionsExt, Place, Request,
     Scenario, Step,
@@ -139,8 +139,6 @@ pub(super) struct Reader {
     level: Consistency,
     /// The level that `[cluster]` names.
     pub(super) given_level: Option<Consistency>,
-    /// The level that each request asks for, by the byte offset of its step.
-    pub(super) levels: BTreeMap<usize, Consistency>,
     /// The same for the end of each fault with `for`.
     ends: BTreeMap<usize, u64>,
     /// The offset of each `resume`, by its node and time.
@@ -188,7 +186,6 @@ pub(super) fn rehearsal<'t>(
     let needs = reader.needs_redis.iter().map(|&at| parser.line(at));
     let first_need = needs.chain(reader.cluster.factors.iter().map(|it| it.0)).min();
     if first_need.is_none() {
-        check::find_local_clients(parser, &mut options, &steps, &reader.levels);
         let (ordered, plain) = check::split_ordered(parser, options.log.mode, &steps);
         check::contradictions(parser, options.clients == 0 && !ordered, &plain, &expects);
     }
@@ -316,7 +313,7 @@ impl Reader {
         let mut reader = Self { nodes, duration_us, given_level, ..Self::default() };
         reader.sites = sites::read(parser, top.take("site"), nodes, &mut reader.cluster);
         options.log.extras.sites = reader.sites;
-        reader.level = given_level.unwrap_or(options.default_consistency());
+        reader.level = given_level.unwrap_or_default();
         let (zones, buckets) = (top.take("zone"), top.take("bucket"));
         tables(parser, zones).for_each(|it| reader.cluster.read_zone(parser, it, options));
         tables(parser, buckets).for_each(|it| reader.cluster.read_bucket(parser, it));
@@ -539,7 +536,6 @@ impl Reader {
         let via = fields.take("via");
         let place = self.node(parser, via);
         let level = level(parser, fields.take("level")).unwrap_or(self.level);
-        self.levels.insert(fields.at, level);
         let request = match word {
             "get" => {
                 let key = key(parser, fields.need(parser, "key"));
@@ -593,7 +589,7 @@ impl Reader {
             Some(answer)
         });
         let (client, request) = client.zip(request)?;
-        Some(Operation { client, via: place, request, level: level_for(level), expect })
+        Some(Operation { client, via: place, request, level, expect })
     }
 
     pub(super) fn client<'t>(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 use peerage_core::planted::AnyBug;
 use proptest::collection::vec;
@@ -86,7 +86,7 @@ fn request() -> impl Strategy<Value = Request> {
 
 fn operation() -> impl Strategy<Value = Operation> {
     let answer = select(vec![None, Some(Answered::Ok), Some(Answered::Unknown)]);
-    (0..CLIENTS, proptest::option::of(place()), request(), select(Level::ALL.to_vec()), answer)
+    (0..CLIENTS, proptest::option::of(place()), request(), select(Consistency::VARIANTS), answer)
         .prop_map(|(client, via, request, level, expect)| Operation {
             client,
             via,
@@ -216,8 +216,13 @@ fn a_long_value_is_written_by_its_size() {
     let bulk = Request::Bulk { items, isolated: false, ttl_us: 0 };
     scenario.steps = [set, bulk]
         .map(|request| {
-            let operation =
-                Operation { client: 0, via: None, request, level: Level::Quorum, expect: None };
+            let operation = Operation {
+                client: 0,
+                via: None,
+                request,
+                level: Consistency::Quorum,
+                expect: None,
+            };
             Step { at_us: 1_000_000, action: Action::Ask(operation) }
         })
         .to_vec();
@@ -368,22 +373,20 @@ fn a_file_with_sites_keeps_its_levels_and_names_nodes_by_site() {
     let get = |client, level| {
         format!("[[step]]\nat = '1s'\ndo = 'get'\nclient = '{client}'\nkey = 'k'\n{level}\n")
     };
-    let gets = [get("a", ""), get("a", "level = 'each'"), get("b", "level = 'strict'")].concat();
+    let gets = [get("a", ""), get("a", "level = 'each'"), get("a", "level = 'local'")].concat();
     let cut = "[[step]]\nat = '2s'\ndo = 'partition'\ngroups = [['eu'], ['us']]";
     let scenario = Scenario::from_toml(&format!("{TWO_SITES}{gets}{cut}")).unwrap();
     let levels = scenario.steps.iter().filter_map(|step| match &step.action {
-        Action::Ask(operation) => Some(scenario.options.consistency(operation).name()),
+        Action::Ask(operation) => Some(operation.level.name()),
         Action::Fault(_) => None,
     });
-    assert_eq!(levels.collect::<Vec<_>>(), ["local", "each", "strict"]);
+    assert_eq!(levels.collect::<Vec<_>>(), ["strict", "each", "local"]);
     assert_eq!(
         scenario.steps[3].action,
         Action::Fault(Fault::Partition(vec![vec![0, 2], vec![1]]))
     );
     assert_eq!([1, 2].map(|from| scenario.options.sites().delay_us(from, 0)), [40_000, 0]);
     check_round_trip(&scenario);
-    let mixed = format!("{TWO_SITES}{}{}", get("a", ""), get("a", "level = 'sloppy'"));
-    check_refused(&mixed, &[(16, "give this step to another client")]);
 }
 
 #[test]

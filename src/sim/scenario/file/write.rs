@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 
 use super::literals::{jump_text, quoted, time_text};
@@ -102,7 +103,7 @@ fn fault_fields(fault: &Fault, clients: &[String]) -> (&'static str, Vec<(&'stat
 /// The name and fields of a request.
 fn operation_fields(
     operation: &Operation,
-    Scenario { clients, options, .. }: &Scenario,
+    Scenario { clients, .. }: &Scenario,
 ) -> (&'static str, Vec<(&'static str, String)>) {
     let client = clients.get(operation.client).map_or("", String::as_str);
     let mut fields = vec![("client", quoted(client))];
@@ -145,9 +146,8 @@ fn operation_fields(
         Request::Explain { key } => ("explain", vec![named(key)]),
     };
     fields.extend(rest);
-    let level = options.consistency(operation);
-    if level != options.default_consistency() {
-        fields.push(("level", quoted(level.name())));
+    if operation.level != Consistency::default() {
+        fields.push(("level", quoted(operation.level.name())));
     }
     fields.extend(operation.expect.as_ref().map(|answer| {
         let text = match answer {

@@ -218,7 +218,7 @@ pub(crate) fn create_buckets(world: &mut World) {
         let policy = match home {
             Home::Linearizable => r#""linearizable":true"#,
             Home::Mixed if world.env.options.log.extras.cachers > 0 => r#""evict":true"#,
-            Home::Ordinary | Home::Mixed => r#""level":"quorum""#,
+            Home::Ordinary | Home::Mixed => r#""level":"strict""#,
         };
         create_bucket_with(world, client, (home.bucket(), policy));
     }

@@ -130,7 +130,7 @@ impl Operation {
         } else {
             format!("SELECT {}", self.database)
         };
-        let mut pipeline = vec![words(&bucket), words("KV.CONSISTENCY LEVEL quorum")];
+        let mut pipeline = vec![words(&bucket), words("KV.CONSISTENCY LEVEL strict")];
         let block = |end| [vec![words("MULTI")], self.commands.clone(), vec![words(end)]].concat();
         let load = |line, source: String| [words(line), vec![source]].concat();
         let request = match self.form {

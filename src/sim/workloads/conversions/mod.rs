@@ -85,7 +85,7 @@ impl Converters {
         via: usize,
         (subject, action): (Subject, Action),
     ) {
-        let level = if action == Action::LastRead { "all" } else { "quorum" };
+        let level = if action == Action::LastRead { "all" } else { "strict" };
         let mut lines =
             vec![format!("KV.BUCKET {BUCKET}"), format!("KV.CONSISTENCY LEVEL {level}")];
         lines.extend(match action {

@@ -24,7 +24,7 @@ pub(crate) fn open(world: &mut World) {
     let Some(client) = world.clients.family::<Converters>().connections.clone().next() else {
         return;
     };
-    create_bucket_with(world, client, (BUCKET, r#""level":"quorum""#));
+    create_bucket_with(world, client, (BUCKET, r#""level":"strict""#));
     let founders: Vec<Place> = (0..world.env.options.founders()).collect();
     for round in 0..FIRST_KEYS {
         world.with_family(|converters: &mut Converters, io| {

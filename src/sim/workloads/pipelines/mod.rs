@@ -107,7 +107,7 @@ impl PipelineClient {
         let (level, places) = if !sites.is_empty() && self.index % 2 == 1 {
             ("local", sites.places(self.index / 2 % sites.len()))
         } else {
-            ("quorum", (0..io.hosts.len()).collect())
+            ("strict", (0..io.hosts.len()).collect())
         };
         let via = places[self.random.random_range(0..places.len())];
         if (roams || !io.is_connected(connection)) && !io.connect(connection, Some(via)) {
@@ -124,7 +124,7 @@ impl PipelineClient {
         let has_log = sites.is_empty() || io.env.options.log.transactions > 0;
         let counts = has_log
             && Capability::Consensus.exists_at(io.truth.feature_level())
-            && level == "quorum"
+            && level == "strict"
             && self.random.random();
         self.prepared[turn] = (!counts).then_some(serial);
         let commands = if counts { self.draw_counts() } else { self.draw() };

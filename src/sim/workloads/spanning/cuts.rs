@@ -94,7 +94,7 @@ impl Cuts {
             self.is_writing = false;
         } else if self.backup.steps.contains(&Step::Scan) {
             let mut pipeline =
-                ["SELECT 1", "KV.CONSISTENCY LEVEL quorum", "MULTI"].map(words).to_vec();
+                ["SELECT 1", "KV.CONSISTENCY LEVEL strict", "MULTI"].map(words).to_vec();
             pipeline.extend(KEYS.map(|key| words(&format!("INCR {key}"))));
             pipeline.push(words("EXEC"));
             let via = io.env.rng_now(Family::Wire, client, 3).random_range(0..io.hosts.len());
@@ -141,7 +141,7 @@ impl Backup {
             (key, json!({"cmd": command, "snapshot": self.ids[key]}))
         };
         let scan = json!({
-            "cmd": "SCAN", "prefix": PREFIX, "level": "quorum", "limit": 1_000, "values": true,
+            "cmd": "SCAN", "prefix": PREFIX, "level": "strict", "limit": 1_000, "values": true,
         });
         let (key, mut request) = match step {
             Step::Join(key) => (key, json!({"cmd": "SNAPSHOT_JOIN", "snapshot": self.name})),

@@ -71,7 +71,7 @@ impl Listings {
         let declared: usize = random.random_range(0..=2);
         let eval = ["EVAL".to_owned(), format!("{before} {WRITES} {after}"), declared.to_string()];
         let eval = [&eval[..], &arguments[..declared], &arguments[..]].concat();
-        let pipeline = [words("SELECT 1"), words("KV.CONSISTENCY LEVEL quorum"), eval];
+        let pipeline = [words("SELECT 1"), words("KV.CONSISTENCY LEVEL strict"), eval];
         let via = random.random_range(0..io.hosts.len());
         if io.send_resp(client, via, &pipeline) {
             self.sent = Some(Script { created, deleted, began_us: io.env.now_us });

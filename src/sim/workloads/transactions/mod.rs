@@ -30,7 +30,7 @@ use oracle::{COMMITS, Facts};
 use workload::{LAST_WRITES, Next, Operation};
 
 /// Sent before every pipeline, because the connection may be new.
-const PREAMBLE: [&str; 2] = ["SELECT 1", "KV.CONSISTENCY LEVEL quorum"];
+const PREAMBLE: [&str; 2] = ["SELECT 1", "KV.CONSISTENCY LEVEL strict"];
 /// Time between two polls of a client.
 const POLL_US: u64 = 20_000;
 

@@ -1,6 +1,6 @@
 //! Tests that each fault has its documented effect, in a small cluster without random faults.
 
-use peerage_core::api::Level;
+use peerage_core::api::Consistency;
 use peerage_core::hash::Key;
 use peerage_core::store::{DiskOp, FileName};
 
@@ -268,7 +268,7 @@ fn a_truncated_request_is_never_executed_and_its_client_continues() {
 fn write(world: &World, context: Context) -> Operation {
     let client = world.clients.checkers().start;
     let request = Request::Set { key: Key::plain("forged"), value: "1".into(), context, ttl_us: 0 };
-    Operation { client, via: Some(0), request, level: Level::Quorum, expect: None }
+    Operation { client, via: Some(0), request, level: Consistency::Quorum, expect: None }
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! any key, it reads those keys from a majority and merges the results into its own replicas. The
 //! reads are best effort, and each ends with one `ReplicateAck` to the batch.
 //!
+//! At `strict`, it also reads the keys whose losing siblings are kept.
+//!
 //! A leader reads every key if the bucket is convergent, or if another leader may have made an
 //! earlier attempt, which the read then reveals. A leader that is unsure of its timestamps
 //! (`replica/write_clock.rs`) also reads every key, and refuses a batch that needs a majority if a
@@ -69,6 +71,7 @@ impl PreReads {
         };
         let must_supersede = |item: &Item| {
             item.expiry != Expiry::Never && !cx.view.keeps_losers(&item.key)
+                || pre_read::replaces_siblings(cx.view, request, &item.key)
                 || request.level != Consistency::One
                     && (cx.is_timestamp_uncertain(&item.key)
                         || cx.view.is_convergent(item.key.bucket))

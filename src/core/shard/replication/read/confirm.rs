@@ -3,18 +3,21 @@
 //! Where this replica and one other are a quorum, the reads of a turn are made here, and the other
 //! replica is asked once whether it has the same versions. It answers from its index, without
 //! values. A read that it does not confirm in time starts again as an ordinary one.
+//!
+//! A confirmed version is durable on both replicas, so a strict read has nothing to write back. If
+//! such a read finds no version, the contexts are compared instead, as in `ReadOp::is_same`.
 
 use std::collections::BTreeMap;
 
 use super::Completed;
 use crate::api::deadline::Deadline;
 use crate::api::{Capability, Fault, Request};
-use crate::causality::{Dot, NodeId, NodeTag, Object, PartitionClock};
+use crate::causality::{Dot, Dots, NodeId, NodeTag, Object, PartitionClock};
 use crate::hash::{Key, PartitionId};
 use crate::marks::sometimes;
 use crate::planted::{ExtraBug, planted};
 use crate::shard::calls::{Collector, Context, Patience, Remedy, order};
-use crate::shard::protocol::confirm::{Body, Confirmation, PackedVersions, Versions};
+use crate::shard::protocol::confirm::{Body, Confirmation, PackedVersions, Versions, absence};
 use crate::shard::protocol::{CallId, Message, Origin, ReadAnswer, Seq, ShardId, Ticket};
 use crate::shard::replica::{Duty, Keys, Partition, Partitions};
 use crate::shard::replication::holds;
@@ -108,12 +111,11 @@ impl SharedReads {
             }
         }
         for ((_, shard), (node, reads)) in batches {
-            let keys = reads.iter().map(|(read, object, _)| (read.key(), object));
+            let keys = reads.iter().map(|(read, object, _)| (read.key(), read.versions(object)));
             let body = if cx.view.supports(Capability::PackedVersions) {
                 Body::AskPacked(ShardId(shard), PackedVersions::of(keys))
             } else {
-                let versions =
-                    keys.map(|(key, object)| Versions(key.clone(), object.dots().collect()));
+                let versions = keys.map(|(key, dots)| Versions(key.clone(), dots));
                 Body::Ask(ShardId(shard), versions.collect())
             };
             let id = cx.operations.open();
@@ -202,11 +204,23 @@ impl Read {
         super::key_of(&self.request)
     }
 
+    /// What the other replica must have for this object to be the result.
+    fn versions(&self, object: &Object) -> Dots {
+        if object.entries.is_empty() && Demand::of_read(&self.request).is_strict {
+            return Dots::from_iter([absence(object)]);
+        }
+        object.dots().collect()
+    }
+
     /// Another replica that makes a quorum with this one. `None` if the read cannot be shared.
     fn partner(&self, cx: &Context<'_>) -> Option<NodeId> {
         let (view, demand) = (cx.view, Demand::of_read(&self.request));
         // Other replicas count the uses of a cached key by reading it.
-        if demand.is_strict || view.has_evicting_buckets() {
+        if view.has_evicting_buckets() {
+            return None;
+        }
+        // During a ring change, the result must reach the other replica set too.
+        if demand.is_strict && view.joint_replicas(self.partition).is_some() {
             return None;
         }
         settled(cx.partitions, self.partition, self.key())?;
@@ -257,7 +271,9 @@ fn compare(
     }
     match serve::read_local(cx, partition, key, 0, false) {
         Local::Answer(ReadAnswer::Object(object), depends_on) => {
-            Some((object.dots().eq(dots.iter().copied()), depends_on))
+            let is_same = object.dots().eq(dots.iter().copied())
+                || object.entries.is_empty() && dots == [absence(&object)];
+            Some((is_same, depends_on))
         }
         Local::Answer(..) | Local::Blocked => None,
     }

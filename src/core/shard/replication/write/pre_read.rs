@@ -16,6 +16,9 @@
 //! be late. An unsure leader refuses a write to a majority if no majority serves that read,
 //! because replicas that are starting or rebuilding serve no reads and still acknowledge writes.
 //!
+//! Where losing siblings are kept or merged, a value that a write has missed would stay visible. So
+//! there a write at `strict` without a context makes that read too.
+//!
 //! At `local`, every one of these reads asks a majority of the leader's site.
 //!
 //! In a convergent bucket, every write without a context reads at its level (`convergent.rs`). If
@@ -25,8 +28,8 @@ use super::{Admission, Versions, convergent, lead, parts};
 use crate::api::convergent::Edit;
 use crate::api::deadline::Deadline;
 use crate::api::{
-    Attempt, CHUNK_BUCKET, Capability, Cause, ConvergentWrite, Expiry, Fault, Op, Request,
-    RequestId, WriteContext,
+    Attempt, CHUNK_BUCKET, Capability, Cause, Consistency, ConvergentWrite, Expiry, Fault, Op,
+    Request, RequestId, WriteContext,
 };
 use crate::causality::{Actor, NodeId, Object, reconcile};
 use crate::hash::{Key, PartitionId, Token};
@@ -158,7 +161,7 @@ pub(super) fn needs_pre_read(
         return reads_convergent(cx, request, place);
     }
     let replica_set = &place.replica_set;
-    if let Op::Put { key, expiry, .. } = &request.op {
+    if let Op::Put { key, expiry, context, .. } = &request.op {
         let mut expires = *expiry != Expiry::Never;
         if planted(Bug::OverwrittenReturns) {
             expires = false;
@@ -170,10 +173,12 @@ pub(super) fn needs_pre_read(
         let may_lose = (cx.is_timestamp_uncertain(key)
             || may_have_rival && cx.view.orders_writes(key))
             && Quorum::of_write(cx.view, request, replica_set)?.is_majority();
-        return Ok((expires || request.previous || may_lose)
-            && !keeps_losers
-            && majority.size() > 1
-            && majority.is_reachable(cx.view));
+        let reads = if keeps_losers {
+            *context == WriteContext::Known && replaces_siblings(cx.view, request, key)
+        } else {
+            expires || request.previous || may_lose
+        };
+        return Ok(reads && majority.size() > 1 && majority.is_reachable(cx.view));
     }
     let is_deletion = matches!(request.op, Op::Delete { context: WriteContext::Known, .. });
     let asks_others = is_deletion && Quorum::of_read(cx.view, request, replica_set)?.size() > 1;
@@ -181,6 +186,14 @@ pub(super) fn needs_pre_read(
         return Ok(false);
     }
     Ok(matches!(request.op, Op::Expire { .. }) || asks_others)
+}
+
+/// Whether a write without a context must replace every acknowledged value of a key whose losing
+/// siblings are visible.
+pub(crate) fn replaces_siblings(view: &ShardView, request: &Request, key: &Key) -> bool {
+    request.level == Consistency::Strict
+        && view.keeps_losers(key)
+        && view.layout().is_some_and(|layout| !layout.allows_mult(key.bucket))
 }
 
 /// Starts the read that precedes a write.

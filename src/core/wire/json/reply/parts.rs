@@ -20,7 +20,7 @@ use crate::wire::shown::plain;
 
 impl Writer<'_> {
     pub(super) fn part(&mut self, read: &Read) {
-        let Some((winner, (value, _))) = read.siblings.first().zip(plain(read)) else {
+        let Some((winner, value)) = read.siblings.first().zip(plain(read)) else {
             return self.not_found();
         };
         self.base64 |= !is_text(&value);

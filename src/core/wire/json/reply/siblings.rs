@@ -27,7 +27,7 @@ impl<'a> Stored<'a> {
     pub(super) fn of(read: &'a Read) -> Option<Self> {
         let siblings = read.siblings.iter().filter(|_| read.siblings.len() > 1);
         let siblings = siblings.map(|entry| (collection::shown(entry), entry)).collect();
-        Some(Self { value: plain(read)?.0, winner: read.siblings.first()?, siblings })
+        Some(Self { value: plain(read)?, winner: read.siblings.first()?, siblings })
     }
 
     pub(super) fn is_text(&self) -> bool {

@@ -47,7 +47,6 @@ impl Parser<'_> {
         let mut request = self.request(Op::Conditional(Box::new(command)))?;
         request.previous = !is_update && previous()?;
         let answer = self.answer(body)?;
-        check::record_writes(self.session, &request.op);
         Ok(Some(Call::one(request, answer)))
     }
 

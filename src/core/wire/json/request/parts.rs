@@ -81,7 +81,6 @@ impl Parser<'_> {
             finish: self.fields.flag(Field::Last)?.then_some(self.fields.expiry()?),
             bytes_max: check::length(self.value_bytes_max),
         };
-        self.session.note_written(&upload.key);
         self.part_call(Command::SetPart(Box::new(upload)), Body::Set { previous: false })
     }
 

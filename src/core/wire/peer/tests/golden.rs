@@ -33,14 +33,14 @@ fn golden_frames() -> Vec<(&'static str, Frame)> {
         context: WriteContext::Shown(dot),
         expiry: Expiry::Never,
     };
-    let asked = |op: Op| Box::new(Request { left_ms, ..Request::new(op) });
+    let asked = |op: Op| Box::new(Request { left_ms, ..sloppy(op) });
     let expiring = asked(fixed_batch(&key, &[Expiry::After(1_500)]));
     let ends = asked(fixed_batch(&key, &[Expiry::After(1_500), Expiry::Never]));
     let request = Box::new(Request {
         w: Some(2),
         left_ms,
         request_id: Some(RequestId(0x1122)),
-        ..Request::new(put)
+        ..sloppy(put)
     });
     let written = Reply::Written(Written {
         dot,
@@ -95,7 +95,7 @@ fn golden_sessions() -> Vec<(&'static str, Frame)> {
     let request = Box::new(Request {
         left_ms,
         session: Some(Box::default()),
-        ..Request::new(fixed_batch(&key, &[Expiry::Never]))
+        ..sloppy(fixed_batch(&key, &[Expiry::Never]))
     });
     let reply = Reply::BatchWritten { count: 1, isolated: true, events: vec![(partition, dot)] };
     let witness = Some(Box::new(Witness { known: seen.clone(), unsettled: seen.clone() }));
@@ -117,4 +117,8 @@ fn fixed_read(key: Key, session: Option<Box<PartitionClock>>) -> Message {
 fn fixed_batch(key: &Key, ends: &[Expiry]) -> Op {
     let item = |&expiry| Item { expiry, ..Item::new(key.clone(), "value") };
     Op::Batch { items: ends.iter().map(item).collect(), kind: BatchKind::Any }
+}
+
+fn sloppy(op: Op) -> Request {
+    Request { level: Level::Sloppy.into(), ..Request::new(op) }
 }

@@ -11,8 +11,7 @@ use smallvec::SmallVec;
 
 use super::split::Part;
 use super::{Decoder, Expects, mark_all};
-use crate::api::{AccessExt, Role, WriteContext};
-use crate::causality::Dot;
+use crate::api::{AccessExt, Role};
 use crate::hash::Key;
 use crate::marks::sometimes;
 use crate::redis::Arguments;
@@ -182,25 +181,20 @@ impl Connection {
                 Some(it) => writer.bulk(&it.payload),
                 None => writer.null(),
             }
-            read.push((key, entry.map(|it| it.dot)));
+            read.push((key, entry.is_some()));
         }
         self.sample_client(now.mono);
-        for (key, dot) in &read {
-            self.note_read(key, *dot, now.mono);
+        for (key, is_hit) in &read {
+            self.note_read(key, *is_hit, now.mono);
         }
         Ok(())
     }
 
-    /// Counts the read of a key, and remembers the version that it has shown.
+    /// Counts the read of a key.
     #[inline]
-    pub(super) fn note_read(&mut self, key: &Key, dot: Option<Dot>, now: Mono) {
+    pub(super) fn note_read(&mut self, key: &Key, is_hit: bool, now: Mono) {
         self.sample_key(key, false, now);
-        self.counters
-            .iter()
-            .for_each(|it| it.count_reads((dot.is_some().into(), dot.is_none().into())));
-        if let Some(dot) = dot {
-            self.session.note_shown(key.token, WriteContext::Shown(dot), now);
-        }
+        self.counters.iter().for_each(|it| it.count_reads((is_hit.into(), (!is_hit).into())));
     }
 
     /// Adds each of these commands to the slow log.
@@ -235,11 +229,7 @@ impl Connection {
             && shard.owns(key)
         {
             let key = Key::new(self.session.bucket, Bytes::copy_from_slice(key));
-            let context = self.session.take_context(&key, now.mono);
-            if shard.set(now, &key, Bytes::copy_from_slice(value), &context).is_err() {
-                if context != WriteContext::Known {
-                    self.session.note_shown(key.token, context, now.mono);
-                }
+            if shard.set(now, &key, Bytes::copy_from_slice(value)).is_err() {
                 break;
             }
             self.sample_client(now.mono);

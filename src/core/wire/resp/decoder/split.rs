@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use super::direct::{COMMANDS_MAX, REPLY_BYTES_MAX, ROWS, Sets, next_command};
-use crate::api::{Fault, Reply, Role, WriteContext};
+use crate::api::{Fault, Reply, Role};
 use crate::causality::Entry;
 use crate::hash::{BucketId, Key, Token, slot};
 use crate::marks::sometimes;
@@ -43,7 +43,7 @@ pub struct Part {
     bucket: BucketId,
     keys: Vec<Key>,
     /// What to store under each key; empty if the part reads.
-    writes: Vec<(Bytes, WriteContext)>,
+    writes: Vec<Bytes>,
     /// How many of the writes are applied.
     applied: usize,
     /// Why they are not known to be durable.
@@ -107,8 +107,8 @@ impl Part {
         if self.writes.is_empty() {
             self.read(shard, now);
         }
-        for (key, (value, context)) in self.keys.iter().zip(&mut self.writes) {
-            if shard.set(now, key, std::mem::take(value), context).is_err() {
+        for (key, value) in self.keys.iter().zip(&mut self.writes) {
+            if shard.set(now, key, std::mem::take(value)).is_err() {
                 break;
             }
             self.applied += 1;
@@ -264,7 +264,7 @@ impl Connection {
             }
             let part = parts.get_mut(index).expect("it was found or added");
             if let Some(value) = values.next() {
-                part.writes.push((copy(value), self.session.take_context(&key, now)));
+                part.writes.push(copy(value));
             }
             places.push((index, part.keys.len()));
             part.keys.push(key);
@@ -308,15 +308,9 @@ impl Connection {
         let Some(split) = self.split.take_if(|it| it.missing == 0) else { return (0, Vec::new()) };
         let now = facts.now.mono;
         let answered = out.map_or(0, |out| self.answer_reads(&split, facts, out));
-        for part in &split.parts {
-            for (position, (key, (_, context))) in part.keys.iter().zip(&part.writes).enumerate() {
-                if position < part.applied {
-                    self.sample_client(now);
-                    self.sample_key(key, true, now);
-                } else if *context != WriteContext::Known {
-                    self.session.note_shown(key.token, context.clone(), now);
-                }
-            }
+        for key in split.parts.iter().flat_map(|part| part.keys.iter().take(part.applied)) {
+            self.sample_client(now);
+            self.sample_key(key, true, now);
         }
         let applied: usize = split.parts.iter().map(|part| part.applied).sum();
         if 2 * (answered + applied) < split.commands.len() {
@@ -351,7 +345,7 @@ impl Connection {
                     Some(entry) => writer.bulk(&entry.payload),
                     None => writer.null(),
                 }
-                self.note_read(key, entry.map(|it| it.dot), now.mono);
+                self.note_read(key, entry.is_some(), now.mono);
             }
             self.counters.iter().for_each(|counters| counters.count(id, Answered::Ok, latency_us));
             self.last = Some((id, split.began));
