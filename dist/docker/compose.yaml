@@ -1,8 +1,9 @@
 # Three nodes on one machine, with a cluster secret, an admin token, and TLS between the nodes.
 #
 #   docker compose -f dist/docker/compose.yaml up --build --detach
-#   docker compose -f dist/docker/compose.yaml exec n1 cat /etc/peerage/admin.token
+#   docker compose -f dist/docker/compose.yaml run --rm setup 'cat admin.token'
 #
+# Only `setup` sees the CA's key and the admin token. It gives each node a volume with its own files.
 # Clients connect to ports 6379 to 6381, and the console is at http://localhost:8379/.
 name: peerage
 
@@ -15,7 +16,15 @@ x-node: &node
     setup:
       condition: service_completed_successfully
   healthcheck:
-    test: [CMD, peerage, status, --check, --ready, --token-file, /etc/peerage/admin.token]
+    # This route needs no token, and the image has no HTTP client.
+    test:
+      - CMD
+      - bash
+      - -ec
+      - |
+        exec 3<>/dev/tcp/127.0.0.1/8379
+        printf 'GET /health/ready HTTP/1.0\r\n\r\n' >&3
+        grep -q '^HTTP/1.[01] 200' <&3
     interval: 5s
     start_period: 1m
 
@@ -37,7 +46,13 @@ services:
       context: ../..
       dockerfile: dist/docker/Dockerfile
     working_dir: /etc/peerage
-    volumes: [credentials:/etc/peerage]
+    # A new volume belongs to root.
+    user: root
+    volumes:
+      - credentials:/etc/peerage
+      - n1-credentials:/etc/peerage/nodes/n1
+      - n2-credentials:/etc/peerage/nodes/n2
+      - n3-credentials:/etc/peerage/nodes/n3
     entrypoint: [sh, -ec]
     command:
       - |
@@ -45,6 +60,10 @@ services:
         [ -e cluster.secret ] || peerage secret cluster.secret
         [ -s admin.token ] || peerage token create admin --role admin --tokens-file tokens >admin.token
         peerage certs create n1 n2 n3 --dir . --renew
+        for node in n1 n2 n3; do
+          cp cluster.secret tokens ca.crt $$node.crt $$node.key nodes/$$node
+        done
+        chown -R 10001:10001 nodes
 
   n1:
     <<: *node
@@ -55,7 +74,7 @@ services:
       PEERAGE_TLS_CERT_FILE: /etc/peerage/n1.crt
       PEERAGE_TLS_KEY_FILE: /etc/peerage/n1.key
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:8379:8379"]
-    volumes: [credentials:/etc/peerage:ro, n1:/var/lib/peerage]
+    volumes: [n1-credentials:/etc/peerage:ro, n1:/var/lib/peerage]
 
   n2:
     <<: *node
@@ -66,7 +85,7 @@ services:
       PEERAGE_TLS_CERT_FILE: /etc/peerage/n2.crt
       PEERAGE_TLS_KEY_FILE: /etc/peerage/n2.key
     ports: ["127.0.0.1:6380:6379", "127.0.0.1:8380:8379"]
-    volumes: [credentials:/etc/peerage:ro, n2:/var/lib/peerage]
+    volumes: [n2-credentials:/etc/peerage:ro, n2:/var/lib/peerage]
 
   n3:
     <<: *node
@@ -77,10 +96,13 @@ services:
       PEERAGE_TLS_CERT_FILE: /etc/peerage/n3.crt
       PEERAGE_TLS_KEY_FILE: /etc/peerage/n3.key
     ports: ["127.0.0.1:6381:6379", "127.0.0.1:8381:8379"]
-    volumes: [credentials:/etc/peerage:ro, n3:/var/lib/peerage]
+    volumes: [n3-credentials:/etc/peerage:ro, n3:/var/lib/peerage]
 
 volumes:
   credentials:
+  n1-credentials:
+  n2-credentials:
+  n3-credentials:
   n1:
   n2:
   n3:

@@ -1,5 +1,5 @@
 # A three-node cluster with TLS. It needs the image of dist/docker/Dockerfile in a registry, and
-# the secret `peerage`; docs/deployment.md shows how to make that.
+# the secrets `peerage` and `peerage-keys`; docs/deployment.md shows how to make those.
 apiVersion: v1
 kind: Service
 metadata:
@@ -101,8 +101,8 @@ spec:
             - {name: PEERAGE_LOG_FORMAT, value: json}
             - {name: PEERAGE_CLUSTER_SECRET_FILE, value: /etc/peerage/cluster.secret}
             - {name: PEERAGE_TOKENS_FILE, value: /etc/peerage/tokens}
-            - {name: PEERAGE_TLS_CERT_FILE, value: /etc/peerage/peerage.crt}
-            - {name: PEERAGE_TLS_KEY_FILE, value: /etc/peerage/peerage.key}
+            - {name: PEERAGE_TLS_CERT_FILE, value: /run/peerage/node.crt}
+            - {name: PEERAGE_TLS_KEY_FILE, value: /run/peerage/node.key}
             - {name: PEERAGE_TLS_CA_FILE, value: /etc/peerage/ca.crt}
           ports:
             - {name: client, containerPort: 6379}
@@ -131,6 +131,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/peerage}
             - {name: credentials, mountPath: /etc/peerage, readOnly: true}
+            # A pod sees only its own key. It gets a renewed one when it restarts.
+            - {name: keys, subPathExpr: $(POD).crt, mountPath: /run/peerage/node.crt, readOnly: true}
+            - {name: keys, subPathExpr: $(POD).key, mountPath: /run/peerage/node.key, readOnly: true}
             # `redis-cli --rdb` makes a temporary copy of the data.
             - {name: temporary, mountPath: /tmp}
       volumes:
@@ -138,6 +141,8 @@ spec:
         - name: credentials
           # 288 is 0440.
           secret: {secretName: peerage, defaultMode: 288}
+        - name: keys
+          secret: {secretName: peerage-keys, defaultMode: 288}
   volumeClaimTemplates:
     - metadata:
         name: data

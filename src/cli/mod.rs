@@ -161,9 +161,11 @@ enum Command {
     Model(search::model::ModelCommand),
     /// Check and show the settings that `serve` would use
     Config(serve::config::ConfigCommand),
+    /// Create the settings and credentials of new nodes, and of their first client
+    Init(credentials::init::Init),
     /// Generate a cluster secret
     Secret(credentials::secret::SecretCommand),
-    /// Create and list client authentication tokens
+    /// Create, list and revoke client authentication tokens
     Token(credentials::token::TokenCommand),
     /// Create a CA and node certificates for TLS
     Certs(credentials::certs::CertsCommand),
@@ -232,6 +234,7 @@ impl Command {
             Self::Bucket(command) => command.run(),
             Self::Policy(command) => command.run(),
             Self::Config(command) => command.run(),
+            Self::Init(command) => command.run(),
             Self::Secret(command) => command.run(),
             Self::Token(command) => command.run(),
             Self::Certs(command) => command.run(),

@@ -10,6 +10,7 @@ use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use peerage_core::config::Config;
 
 use super::{search, short_help};
+use crate::tools::redaction::{redact, redact_address};
 
 /// Builds the tree of all commands. A command that needs the tree is given this, so that it does
 /// not depend on all the others.
@@ -50,7 +51,10 @@ impl Grammar {
             let is_short = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
                 || error.kind() == ErrorKind::DisplayHelp && args.iter().any(|arg| arg == "-h");
             let short = || short_help::shorten(self.definition()).try_get_matches_from(&args).err();
-            is_short.then(short).flatten().unwrap_or_else(|| self.with_port_tip(error, &args))
+            is_short
+                .then(short)
+                .flatten()
+                .unwrap_or_else(|| redacted(self.with_port_tip(error, &args)))
         })
     }
 
@@ -68,6 +72,30 @@ impl Grammar {
         }
         error
     }
+}
+
+/// The error without any credential in the arguments that it quotes.
+fn redacted(mut error: Error) -> Error {
+    let context: Vec<_> = error.context().map(|(kind, value)| (kind, value.clone())).collect();
+    for (kind, value) in context {
+        let value = match value {
+            ContextValue::String(text) if kind == ContextKind::InvalidValue => {
+                ContextValue::String(redact_address(&text))
+            }
+            ContextValue::String(text) => ContextValue::String(redact(&text)),
+            ContextValue::StyledStrs(tips) => ContextValue::StyledStrs(
+                tips.iter().map(|tip| redact(&tip.to_string()).into()).collect(),
+            ),
+            _ => continue,
+        };
+        error.insert(kind, value);
+    }
+    // The message of a value's parser may quote the value too, and cannot be replaced.
+    let text = error.to_string();
+    if error.use_stderr() && redact(&text) != text {
+        return Error::raw(error.kind(), redact(text.trim_start_matches("error: ")));
+    }
+    error
 }
 
 /// The full name of the chosen command, such as `cluster wait`, and its arguments.

@@ -64,6 +64,7 @@ pub mod tls;
 mod typed;
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::time::Duration;
 
 pub use peerage_core::api::collection::Kind as ValueType;
@@ -98,7 +99,7 @@ pub struct Client {
     first: usize,
     timeout: Option<Duration>,
     /// The authentication token, sent first on every connection.
-    token: Option<String>,
+    token: Option<Token>,
     tls: Option<Tls>,
     /// Takes the place of the network, for a client inside a node.
     streams: Option<mpsc::Sender<DuplexStream>>,
@@ -108,6 +109,16 @@ pub struct Client {
     session: Option<String>,
     /// The open connection, kept only if all of its requests were answered.
     connection: Option<Connection>,
+}
+
+/// An access token, which `Debug` does not show.
+#[derive(Clone)]
+struct Token(String);
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(redacted)")
+    }
 }
 
 /// The result of sending a request to one node.
@@ -127,7 +138,12 @@ impl Client {
     ///
     /// If `nodes` is empty.
     pub fn new<N: Into<String>>(nodes: impl IntoIterator<Item = N>) -> Self {
-        let nodes: Vec<String> = nodes.into_iter().map(Into::into).collect();
+        // If a URL is given by mistake, errors must not repeat its password.
+        let redacted = |node: String| match node.rsplit_once('@') {
+            Some((_, host)) => format!("(redacted)@{host}"),
+            None => node,
+        };
+        let nodes: Vec<String> = nodes.into_iter().map(Into::into).map(redacted).collect();
         assert!(!nodes.is_empty(), "a client has at least one address");
         let (timeout, token, bucket, session) = (None, None, None, None);
         let (tls, streams, connection) = (None, None, None);
@@ -164,7 +180,7 @@ impl Client {
     /// Sets the authentication token, which every node must have in its tokens file.
     #[must_use]
     pub fn with_token(mut self, token: impl Into<String>) -> Self {
-        self.token = Some(token.into());
+        self.token = Some(Token(token.into()));
         self.connection = None;
         self
     }
@@ -354,7 +370,10 @@ impl Client {
     async fn open(&self, node: &str) -> Result<Connection, Reason> {
         match &self.streams {
             Some(streams) => Connection::in_process(node, streams).await,
-            None => Connection::open(node, self.tls.as_ref(), self.token.as_deref()).await,
+            None => {
+                let token = self.token.as_ref().map(|token| token.0.as_str());
+                Connection::open(node, self.tls.as_ref(), token).await
+            }
         }
     }
 

@@ -250,6 +250,12 @@ fn a_scan_reads_all_pages() {
 }
 
 #[test]
+fn debug_shows_no_token_and_no_password() {
+    let shown = format!("{:?}", Client::new(["redis://:hunter2@db:6379"]).with_token("hunter2"));
+    assert!(shown.contains("db:6379") && !shown.contains("hunter2"), "{shown}");
+}
+
+#[test]
 fn an_outcome_that_the_node_does_not_know_is_unknown() {
     let (addr, _) = node(&[&[
         r#"{"ok":false,"error":"not known","code":"outcome_unknown","outcome":"unknown"}"#,

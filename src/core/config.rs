@@ -32,7 +32,7 @@ pub struct Config {
     pub node_id: Option<String>,
     /// The directory for all of the node's persistent state.
     pub data_dir: PathBuf,
-    /// Address to listen on; beyond loopback it needs a secret and tokens.
+    /// Address to listen on; beyond loopback it needs a secret, tokens and TLS.
     pub host: IpAddr,
     /// The address or host name advertised to other nodes and cluster-aware clients. Default:
     /// `host`; required if `host` is a wildcard address.
@@ -47,7 +47,7 @@ pub struct Config {
     pub cluster_secret_file: Option<PathBuf>,
     /// The file with the digests of the client tokens.
     pub tokens_file: Option<PathBuf>,
-    /// Whether other machines may reach the node without a secret or tokens.
+    /// Whether other machines may reach the node without a secret, tokens or TLS.
     pub insecure_i_know: bool,
     /// Failure domain.
     pub zone: String,

@@ -1,10 +1,14 @@
-//! Network exposure: refuses to listen beyond loopback without authentication, and warns about it.
+//! Network exposure: which credentials a node must have before it starts.
+//!
+//! * Beyond loopback it needs a cluster secret, tokens and TLS, unless a setting waives them.
+//! * A peer can read and write everything. So a node that requires tokens and has no cluster secret
+//!   admits no peer, on any address, and no setting waives that.
 
 use std::net::IpAddr;
 
 use peerage_core::config::Config;
 
-use super::StartError;
+use super::{StartError, TlsMode, TlsOptions};
 
 /// Whether a node is reachable from other machines, and which authentication it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +40,47 @@ impl Exposure {
         }
     }
 
+    /// Refuses to listen beyond loopback without a certificate, unless a setting asks for that.
+    pub(super) fn check_encryption(
+        self,
+        config: &Config,
+        tls: &TlsOptions,
+    ) -> Result<(), StartError> {
+        let is_waived = config.insecure_i_know || tls.mode == Some(TlsMode::Off);
+        if !self.is_exposed || tls.cert_file.is_some() || is_waived {
+            return Ok(());
+        }
+        let text = format!(
+            "{} can be reached from other machines, but this node has no certificate, so tokens \
+             and values would travel unencrypted. Set --tls-cert-file, --tls-key-file and \
+             --tls-ca-file (see `peerage certs create`), or, on a network that you trust, add \
+             --tls-mode off",
+            config.host
+        );
+        Err(StartError::BadConfig { text })
+    }
+
+    pub(super) fn admits_peers(self) -> bool {
+        self.has_secret || !self.has_tokens
+    }
+
+    /// Refuses to start a node that has seeds or fellow members, but would admit none of them.
+    pub(super) fn check_peers(self, has_peers: bool) -> Result<(), StartError> {
+        if self.admits_peers() || !has_peers {
+            return Ok(());
+        }
+        let text = String::from(
+            "this node requires tokens, so it needs a cluster secret to work with other nodes; \
+             otherwise anyone could join and read every key. Create one with `peerage secret \
+             FILE`, and give it to every node with --cluster-secret-file",
+        );
+        Err(StartError::BadConfig { text })
+    }
+
     /// The security warnings to log at startup and every minute.
     pub(super) fn warnings(self, requires_tls: bool) -> Vec<&'static str> {
         let mut warnings = Vec::new();
-        if self.is_exposed && !self.has_secret {
+        if self.is_exposed && !self.has_secret && self.admits_peers() {
             warnings.push(
                 "INSECURE (--insecure-i-know): any machine that can reach the cluster port can \
                  join the cluster and read and write all data (no cluster secret)",
@@ -157,7 +198,7 @@ mod tests {
             ("::", false, true, false, Err("no client tokens")),
             ("10.0.0.1", true, false, false, Ok(3)),
             ("10.0.0.1", true, true, false, Ok(2)),
-            ("10.0.0.1", true, false, true, Ok(2)),
+            ("10.0.0.1", true, false, true, Ok(1)),
             ("10.0.0.1", true, true, true, Ok(1)),
         ];
         for (host, insecure_i_know, has_secret, has_tokens, expected) in cases {

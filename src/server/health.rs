@@ -223,6 +223,7 @@ fn current_conditions(shared: &Shared) -> Conditions {
         .with(Condition::DiskFull, gauges.figure("storage_full") > 0)
         .with(Condition::DiskSlow, gauges.fsyncs().are_slower_than(DISK_SLOW_MS, now))
         .with(Condition::DiskStalled, times_out)
+        .with(Condition::ReloadFailed, !gauges.reload_failures().is_empty())
 }
 
 /// Sends the node's conditions over each link that has not carried them, and collects the peers'.

@@ -55,7 +55,7 @@ use super::threads::mailbox::Mailbox;
 use super::threads::readers::{READERS, Readers};
 use super::threads::wal::{OpenWal, WalQueue};
 use super::threads::{self, control, readers, wal};
-use super::tls::Tls;
+use super::tls::{Tls, renewal};
 use super::{http, panic};
 use crate::log_target::log;
 
@@ -64,7 +64,8 @@ use crate::log_target::log;
 pub struct NodeOptions {
     /// Simulated network partitions between the nodes of this process.
     pub links: LinkControl,
-    /// The cluster secret that authenticates peers; `None` disables peer authentication.
+    /// The cluster secret that authenticates peers. Without one, a node with tokens admits no peer,
+    /// and any other node admits all.
     pub secret: Option<Secret>,
     /// The accepted client tokens; `None` disables client authentication.
     pub tokens: Option<Arc<Tokens>>,
@@ -96,10 +97,10 @@ pub struct Failure {
 pub enum StartError {
     /// The node would be reachable from other machines without authentication.
     #[error(
-        "{host} can be reached from other machines, but this node has {missing}. Set both \
-         --cluster-secret-file (see `peerage secret`) and --tokens-file (see `peerage token \
-         create`), or use a loopback address such as 127.0.0.1, or, on an isolated test network, \
-         add --insecure-i-know"
+        "{host} can be reached from other machines, but this node has {missing}. `peerage init` \
+         makes all that a node needs. Or set --cluster-secret-file (see `peerage secret`) and \
+         --tokens-file (see `peerage token create`), or use a loopback address such as 127.0.0.1, \
+         or, on an isolated test network, add --insecure-i-know"
     )]
     Exposed {
         /// The requested listen address.
@@ -385,6 +386,7 @@ pub impl Node {
         let config = Config { zone, ..config };
         let cluster =
             control_plane(&config, &name, &directory, &addresses, shards, &recovered, clock)?;
+        exposure(&config, &options).check_peers(cluster.has_peers())?;
         let mut cluster = cluster.with_options(extras.cluster.clone());
         let mut clocks = recovered.shards.iter().flat_map(|shard| shard.clocks.values());
         let is_empty = clocks.all(PartitionClock::is_empty);
@@ -456,9 +458,14 @@ pub impl Node {
         self.shared.set_limits(config)
     }
 
-    /// Reads the TLS files again, for new connections. `None` if the node has no certificate.
-    fn reload_certificates(&self) -> Option<Result<(), String>> {
-        self.shared.security.tls.as_deref().map(Tls::reload)
+    /// Reads the TLS files again, if the node has any, and reports the outcome.
+    fn reload_certificates(&self) {
+        renewal::reload(&self.shared);
+    }
+
+    /// Shows in STATUS why the last reload of one kind of file has failed, or that it has not.
+    fn report_reload(&self, kind: &'static str, failure: Option<String>) {
+        self.shared.report_reload(kind, failure);
     }
 }
 
@@ -506,8 +513,11 @@ pub fn check_settings(
         return Err(StartError::BadConfig { text });
     }
     check_site(config, extras).map_err(|text| StartError::BadConfig { text })?;
-    exposure(config, options).check(config)?;
+    let exposure = exposure(config, options);
+    exposure.check(config)?;
+    exposure.check_peers(!config.seeds.is_empty())?;
     load_tls(extras, &advertised_host(config)?)?;
+    exposure.check_encryption(config, &extras.tls)?;
     if let Some(name) = extras.http_hosts.iter().find(|name| !is_host_name(name)) {
         let text = format!("http-hosts takes host names without a scheme or port, not {name:?}");
         return Err(StartError::BadConfig { text });
@@ -825,7 +835,7 @@ fn share(
         links: options.links,
         security: Security {
             secrets: RwLock::new(options.secret.into_iter().collect()),
-            tokens: options.tokens.map(RwLock::new),
+            tokens: options.tokens.map(watch::Sender::new),
             tls: addresses.tls.clone(),
             exposure,
             failures: Failures::new(history),

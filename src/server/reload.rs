@@ -20,7 +20,7 @@ impl Shared {
     pub(crate) fn replace_tokens(&self, tokens: Tokens) {
         let Some(current) = &self.security.tokens else { return };
         let tokens = Arc::new(tokens);
-        *current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&tokens);
+        current.send_replace(Arc::clone(&tokens));
         self.publish_fingerprints();
         // Last, so that a hung disk does not delay the revocation.
         self.security.failures.history.add(&tokens);
@@ -32,6 +32,12 @@ impl Shared {
             *self.security.secrets.write().unwrap_or_else(PoisonError::into_inner) = secrets;
             self.publish_fingerprints();
         }
+    }
+
+    /// Shows in STATUS why the last reload of one kind of file has failed, or that it has not.
+    pub(crate) fn report_reload(&self, kind: &'static str, failure: Option<String>) {
+        self.stats.gauges.set_reload_failure(kind, failure);
+        health::review(self);
     }
 
     /// Lets the members compare their credentials with this node's.

@@ -94,10 +94,10 @@ pub(crate) struct Security {
     /// The cluster secrets, any of which authenticates a peer. A reload replaces them.
     pub(crate) secrets: RwLock<Vec<Secret>>,
     /// The accepted client tokens; `None` disables client authentication. A reload replaces them.
-    pub(crate) tokens: Option<RwLock<Arc<Tokens>>>,
+    pub(crate) tokens: Option<watch::Sender<Arc<Tokens>>>,
     /// The node's certificate; `None` disables TLS.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// The source of the security warnings logged every minute.
+    /// Whether the node admits peers, and the security warnings that it logs every minute.
     pub(crate) exposure: Exposure,
     /// Failed client authentication attempts.
     pub(crate) failures: Failures,
@@ -148,7 +148,7 @@ impl Security {
 
     /// The client tokens that are valid now; `None` disables client authentication.
     pub(crate) fn tokens(&self) -> Option<Arc<Tokens>> {
-        Some(Arc::clone(&self.tokens.as_ref()?.read().unwrap_or_else(PoisonError::into_inner)))
+        Some(Arc::clone(&self.tokens.as_ref()?.borrow()))
     }
 }
 

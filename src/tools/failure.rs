@@ -4,21 +4,23 @@ use std::io;
 
 use thiserror::Error;
 
+use super::redaction::redact;
+
 /// Why a command did not succeed. The text says what happened, whether anything was applied, and
 /// what to do next.
 #[derive(Debug, Error)]
 pub(crate) enum Failure {
     /// The operation failed. Nothing was applied unless the message says otherwise.
-    #[error("{0}")]
+    #[error("{}", redact(.0))]
     Failed(String),
     /// A key could not be read because it is damaged; others may be readable.
-    #[error("{0}")]
+    #[error("{}", redact(.0))]
     Damaged(String),
     /// An argument, environment variable or setting is invalid; nothing was done.
-    #[error("{0}")]
+    #[error("{}", redact(.0))]
     Usage(String),
     /// It is not known whether the write was applied.
-    #[error("{0}")]
+    #[error("{}", redact(.0))]
     Unknown(String),
     /// The output pipe was closed, for example by `head`. Nothing is reported.
     #[error("the output was closed")]

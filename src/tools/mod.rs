@@ -19,6 +19,7 @@
 //! | `output_file` | the one way in which a command writes a file |
 //! | `host` | the interfaces to files, time, randomness, other servers and the user |
 //! | `failure`, `text`, `spreadsheet` | errors, and the formatting of text |
+//! | `redaction` | keeps credentials out of errors |
 
 pub(crate) mod backup;
 pub(crate) mod client;
@@ -30,6 +31,7 @@ pub(crate) mod json_lines;
 pub(crate) mod output_file;
 pub(crate) mod pages;
 pub(crate) mod parts;
+pub(crate) mod redaction;
 pub(crate) mod restore;
 pub(crate) mod spreadsheet;
 #[cfg(test)]

@@ -91,7 +91,7 @@ class EventSource(Case):
         cls.tokens_text = cls.tokens_file.read_text()
         # A whole cursor of this many partitions does not fit into a header.
         flags += ["--partitions", 4096, "--replicas", 1, "--durability", "os"]
-        cls.first, cls.second = cls.cluster(2, *flags)
+        cls.first, cls.second = cls.cluster(2, *flags, *cls.secret())
         cls.stored = {}
         for start in range(0, 3000, 500):
             cls.write({f"other:{number}": "v" for number in range(start, start + 500)})

@@ -80,7 +80,7 @@ fn files_from_windows_are_read_and_sighup_adds_and_revokes_tokens() {
     reload("tokens reloaded: 2; node=n1");
     let mut new = log_in(&second);
     let both = fs::read_to_string(&tokens).unwrap();
-    fs::write(&tokens, "nonsense").unwrap();
+    fs::remove_file(&tokens).unwrap();
     reload("the old tokens stay valid");
     assert_eq!(old.call(&get)["value"], "v");
 

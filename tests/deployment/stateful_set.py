@@ -54,7 +54,8 @@ class StatefulSet(Case):
         cli("secret", "cluster.secret")
         create = [PEERAGE, "token", "create", "admin", "--role", "admin", "--tokens-file", "tokens"]
         self.token = subprocess.check_output(create, stderr=subprocess.DEVNULL, text=True).strip()
-        cli("certs", "create", f"peerage=*.{DOMAIN},peerage.default.svc", "--dir", ".")
+        for pod in (f"peerage-{number}" for number in range(5)):
+            cli("certs", "create", f"{pod}={pod}.{DOMAIN},peerage.default.svc", "--dir", ".")
         self.tls = ssl.create_default_context(cafile="ca.crt")
         # The service reaches a pod by its address.
         self.tls.check_hostname = False
@@ -147,6 +148,7 @@ class StatefulSet(Case):
             .replace("$(POD)", name)
             .replace("$(NAMESPACE)", "default")
             .replace("/etc/peerage", str(self.folder))
+            .replace("/run/peerage/node", str(self.folder / name))
             for it in CONTAINER["env"]
             if "value" in it
         }

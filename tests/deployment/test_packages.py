@@ -20,11 +20,12 @@ class Packages(Case):
         self.etc.mkdir()
         self.path = {"PATH": f"{Path(PEERAGE).parent}:{os.environ['PATH']}"}
 
-    def check_settings(self, variables):
+    def check_settings(self, variables, etc=None):
         """Has the binary check a container's variables, on top of those of the image."""
         image = re.findall(r"(PEERAGE_\w+)=(\S+)", (DIST / "docker" / "Dockerfile").read_text())
         variables = {**dict(image), **variables}
-        here = {name: it.replace("/etc/peerage", str(self.etc)) for name, it in variables.items()}
+        etc = str(etc or self.etc)
+        here = {name: it.replace("/etc/peerage", etc) for name, it in variables.items()}
         self.assertIn("the settings are valid", cli("config", "check", env=here))
         usage = cli("serve", "--help")
         for name in variables:
@@ -41,6 +42,7 @@ class Packages(Case):
             text = (DIST / "debian" / name).read_text()
             unit.write_text(text.replace("/usr/bin/peerage", PEERAGE))
             self.assertNotIn("peerage", run("systemd-analyze", "verify", "--man=no", unit))
+        self.assertNotIn("=/bin/kill", (self.etc / "peerage.service").read_text())
         example = DIST / "debian" / "peerage.toml"
         cli("config", "check", "--config", example)
         self.credentials("n1=n1.example")
@@ -51,12 +53,30 @@ class Packages(Case):
     def test_the_compose_file(self):
         services = yaml.safe_load((DIST / "docker" / "compose.yaml").read_text())["services"]
         setup = services.pop("setup")
+        mounts = (it.replace("/etc/peerage", str(self.etc)).split(":") for it in setup["volumes"])
+        volumes = {name: Path(path) for name, path in mounts}
+        for folder in volumes.values():
+            folder.mkdir(parents=True, exist_ok=True)
+        (script,) = setup["command"]
+        script = script.replace("$$", "$").replace("10001:10001", str(os.getuid()))
         for _ in range(2):
-            run(*setup["entrypoint"], *setup["command"], cwd=self.etc, env=self.path)
+            run(*setup["entrypoint"], script, cwd=self.etc, env=self.path)
         self.assertEqual(len(services), 3)
-        for service in services.values():
-            self.check_settings(service["environment"])
-            self.assertIn("--ready", service["healthcheck"]["test"])
+        for name, service in services.items():
+            (own,) = (volumes[it] for it in volumes if f"{it}:/etc/peerage:ro" in service["volumes"])
+            expected = ["ca.crt", "cluster.secret", "tokens", f"{name}.crt", f"{name}.key"]
+            self.assertCountEqual(os.listdir(own), expected)
+            self.check_settings(service["environment"], own)
+
+    def test_the_health_check_of_compose_needs_no_credential(self):
+        services = yaml.safe_load((DIST / "docker" / "compose.yaml").read_text())["services"]
+        _, *check = services["n1"]["healthcheck"]["test"]
+        (ready,) = self.cluster(1, *self.tokens()[0])
+        waiting = self.node("n2", "--allow-bootstrap=false")
+        waiting.start()
+        waiting.wait_log("may not bootstrap a cluster")
+        for node, code in [(ready, 0), (waiting, 1)]:
+            run(*(word.replace("8379", str(node.http_port)) for word in check), code=code)
 
     def test_the_kubernetes_manifest(self):
         manifest = DIST / "kubernetes" / "peerage.yaml"
@@ -69,7 +89,14 @@ class Packages(Case):
             for it in container["env"]
             if "value" in it
         }
-        self.credentials("peerage=*.peerage-nodes.default.svc,peerage.default.svc")
+        self.credentials("pod-0=pod-0.peerage-nodes.default.svc,peerage.default.svc")
+        own_files = {
+            it["mountPath"]: str(self.etc / it["subPathExpr"].replace("$(POD)", "pod-0"))
+            for it in container["volumeMounts"]
+            if it["name"] == "keys"
+        }
+        for name in ("PEERAGE_TLS_CERT_FILE", "PEERAGE_TLS_KEY_FILE"):
+            variables[name] = own_files[variables[name]]
         self.check_settings(variables)
 
     def test_every_command_has_a_manual_page(self):

@@ -7,7 +7,7 @@ import unittest
 from pathlib import Path
 
 from .node import Node, form, wait_healthy
-from .process import PEERAGE
+from .process import PEERAGE, cli
 
 ROLES = ("read", "write", "admin")
 
@@ -52,6 +52,12 @@ class Case(unittest.TestCase):
             if "--tokens-file" not in flags and "--tls-ca-file" not in flags:
                 wait_healthy(node)
         return nodes
+
+    @classmethod
+    def secret(cls):
+        """The flags for a cluster secret, without which nodes with tokens form no cluster."""
+        cli("secret", cls.folder / "cluster.secret")
+        return ["--cluster-secret-file", cls.folder / "cluster.secret"]
 
     @classmethod
     def tokens(cls):

@@ -110,7 +110,7 @@ class Access(Case):
             printed = subprocess.check_output(command, stderr=subprocess.DEVNULL, text=True)
             cls.token[name] = printed.strip()
         flags = ["--durability", "os", "--shards", 1, "--notify-keyspace-events", "E$"]
-        cls.nodes = cls.cluster(3, "--tokens-file", cls.file, *flags)
+        cls.nodes = cls.cluster(3, "--tokens-file", cls.file, *cls.secret(), *flags)
 
     def setUp(self):
         self.root = self.json("root")

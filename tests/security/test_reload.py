@@ -134,8 +134,17 @@ class Rotation(Case):
         for wrong in ("", "nonsense", first + second + common):
             self.give(nodes[0], wrong, line)
         self.assertEqual(nodes[0].log().count("the old cluster secrets stay valid"), 3)
+
+        def summary():
+            return ask(nodes[1], token, "STATUS")["summary"]
+
+        wait_for("the failure to show", lambda: "a reload has failed on node n1" in summary())
+        notes = " ".join(ask(nodes[0], token, "STATUS")["notes"])
+        self.assertIn("the old cluster secrets stay valid", notes)
         nodes[1].stop()
         nodes[1].start()
+        nodes[1].wait_ready()
+        self.give(nodes[0], first + common, line)
         wait_healthy(nodes[1], token=token)
         ask(nodes[1], token, "SET", key="k", value="v", level="all")
 
@@ -211,6 +220,13 @@ class Settings(Case):
             self.change(each, 'sync_bytes_per_s = "1GiB"')
         wait_for("the join to begin", lambda: node.ask("CLUSTER_ADD", node="n2")["ok"])
         wait_for("the second copy", lambda: node.ask("STATUS")["copies"] == 2)
+
+    def test_tokens_that_need_a_restart_show_in_the_status(self):
+        node = self.start("")
+        self.change(node, 'tokens_file = "tokens"', "will apply only after a restart")
+        status = node.ask("STATUS")
+        self.assertEqual(status["health"], "degraded")
+        self.assertIn("tokens_file will apply only after a restart", status["notes"])
 
     def test_the_log_level_changes_and_a_bad_file_changes_nothing(self):
         node = self.start('log_level = "warn"\nmemory_bytes = "1GiB"', "--sync-bytes-per-s=99999")

@@ -231,9 +231,12 @@ class Clients(WithCertificates):
         shutil.copy(new / "n1.key", old)
         node.wait_log("the old certificates stay: cannot use")
         self.assertEqual(days_left(old), 30)
+        notes = node.get("/v1/cluster", ca=old / "ca.crt").json["notes"]
+        self.assertIn("the old certificates stay", " ".join(notes))
         link.with_name("next").symlink_to(new)
         link.with_name("next").replace(link)
         wait_for("the certificate of the new CA", lambda: days_left(new) == 60)
+        wait_healthy(node, ca=new / "ca.crt")
 
     def test_the_expiry_metric_is_the_earliest_end_in_the_chain(self):
         def sign(name, days, issuer, *extensions):

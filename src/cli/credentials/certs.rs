@@ -1,9 +1,7 @@
 //! `certs`: creates a certificate authority for a cluster, and certificates for its nodes.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,12 +13,15 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use x509_parser::extensions::GeneralName;
 
 use super::secret::{print, random, read_private};
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::settings::home;
+use crate::tools::output_file::{self, Draft, Kind, PRIVATE, PUBLIC, Replace};
 
 const DAY: Duration = Duration::from_hours(24);
 /// The lifetime of a CA, in days.
@@ -29,6 +30,22 @@ const CA_DAYS: u32 = 3_650;
 const BACKDATED: Duration = Duration::from_hours(1);
 /// Every certificate is valid for these, so that tools on the node's own machine can connect.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// The default folder, and the default lifetime of a node's certificate in days.
+pub(super) const FOLDER: &str = "certs";
+const DAYS: u32 = 365;
+
+pub(super) const CERTIFICATE: Kind = Kind {
+    name: "a certificate",
+    matches: |start| certificates(start).is_ok(),
+    mode: PUBLIC,
+    is_shared: true,
+};
+const KEY: Kind = Kind {
+    name: "a private key",
+    matches: |start| PrivateKeyDer::from_pem_slice(start).is_ok(),
+    mode: PRIVATE,
+    is_shared: true,
+};
 
 /// Arguments of `certs`.
 #[derive(Args, Debug)]
@@ -60,31 +77,27 @@ struct Create {
     #[arg(value_name = "NAME[=HOST,...]", required = true, value_parser = parse_subject)]
     nodes: Vec<Subject>,
     /// Folder of the CA and the certificates
-    #[arg(long, value_name = "DIR", default_value = "certs", value_parser = home::parser())]
+    #[arg(long, value_name = "DIR", default_value = FOLDER, value_parser = home::parser())]
     dir: PathBuf,
     /// Lifetime of the node certificates
-    #[arg(long, value_name = "N", default_value_t = 365)]
+    #[arg(long, value_name = "N", default_value_t = DAYS)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
     /// Replace the certificates and keys that these nodes already have. The files keep their owner
     /// and mode, and a NAME without hosts keeps its hosts
     #[arg(long)]
     renew: bool,
+    #[arg(skip)]
+    is_quiet: bool,
 }
 
 /// A node, and the hosts for which its certificate is valid.
 #[derive(Clone, Debug)]
-struct Subject {
-    name: String,
+pub(super) struct Subject {
+    pub(super) name: String,
     hosts: Vec<String>,
-    /// Whether the command line gave hosts.
-    has_hosts: bool,
-}
-
-/// The new contents of a file, under another name until they are complete. Removed on drop.
-struct Draft {
-    partial: PathBuf,
-    path: PathBuf,
+    /// The first host that the command line gave.
+    pub(super) first_host: Option<String>,
 }
 
 impl CertsCommand {
@@ -92,6 +105,12 @@ impl CertsCommand {
         let Action::Create(create) = &self.action;
         create.run()
     }
+}
+
+/// Creates the certificates of new nodes in [`FOLDER`], and prints nothing.
+pub(super) fn create(nodes: &[Subject]) -> Result<(), Failure> {
+    let (nodes, dir) = (nodes.to_vec(), FOLDER.into());
+    Create { nodes, dir, days: DAYS, renew: false, is_quiet: true }.run()
 }
 
 impl Create {
@@ -116,7 +135,7 @@ impl Create {
         }
         let hosts = self.nodes.iter().map(|node| self.hosts(node));
         let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
-        fs::create_dir_all(&self.dir).map_err(|error| cannot_write(&self.dir, &error))?;
+        output_file::create_folder(&host::system(), &self.dir)?;
         let issuer = self.authority()?;
         for (node, hosts) in self.nodes.iter().zip(hosts) {
             let what = format!("{} days, for {}", self.days, hosts.join(", "));
@@ -152,7 +171,7 @@ impl Create {
     /// The hosts of a node's new certificate: those that were given, or else those of the old one.
     fn hosts(&self, node: &Subject) -> Result<Vec<String>, Failure> {
         let [path, _] = self.paths(&node.name);
-        if node.has_hosts || !path.exists() {
+        if node.first_host.is_some() || !path.exists() {
             return Ok(node.hosts.clone());
         }
         let mut hosts = hosts_of(&path).map_err(|why| {
@@ -197,9 +216,21 @@ impl Create {
 
     fn save(&self, name: &str, pem: &str, key: &KeyPair, what: &str) -> Result<(), Failure> {
         let [cert_path, key_path] = self.paths(name);
-        let key = Draft::write(&key_path, &key.serialize_pem(), 0o600)?;
-        let certificate = Draft::write(&cert_path, pem, 0o644)?;
-        key.install().and_then(|()| certificate.install())?;
+        let host = host::system();
+        // The CA is never replaced, not even by two first runs at once.
+        let renews = self.renew && name != "ca";
+        let replace = if renews { Replace::OwnKindOnly } else { Replace::Nothing };
+        let key_draft = Draft::begin(&host, &key_path, &KEY, replace)?;
+        // A certificate that is damaged may be renewed too.
+        let replace = if renews { Replace::Anything } else { Replace::Nothing };
+        let cert_draft = Draft::begin(&host, &cert_path, &CERTIFICATE, replace)?;
+        key_draft.write_all(key.serialize_pem().as_bytes())?;
+        cert_draft.write_all(pem.as_bytes())?;
+        key_draft.commit()?;
+        cert_draft.commit()?;
+        if self.is_quiet {
+            return Ok(());
+        }
         print(&format!("{} and {}: {what}\n", cert_path.display(), key_path.display()))
     }
 
@@ -209,7 +240,7 @@ impl Create {
     }
 }
 
-fn parse_subject(text: &str) -> Result<Subject, String> {
+pub(super) fn parse_subject(text: &str) -> Result<Subject, String> {
     let (name, hosts) = text.split_once('=').map_or((text, None), |(name, it)| (name, Some(it)));
     if !is_file_name(name) || name.eq_ignore_ascii_case("ca") {
         return Err(String::from("a name has letters, digits, '.', '_' and '-', and is not `ca`"));
@@ -225,7 +256,9 @@ fn parse_subject(text: &str) -> Result<Subject, String> {
             all.push(host);
         }
     }
-    Ok(Subject { name: name.to_owned(), hosts: all, has_hosts: hosts.is_some() })
+    let first_host = hosts.and_then(|hosts| hosts.split(',').next());
+    let first_host = first_host.map(|host| host.trim_matches(['[', ']']).to_owned());
+    Ok(Subject { name: name.to_owned(), hosts: all, first_host })
 }
 
 /// The host names and addresses for which the first certificate in a file is valid.
@@ -256,49 +289,6 @@ fn params(name: &str, hosts: Vec<String>, days: u32) -> Result<CertificateParams
 
 fn new_key() -> Result<KeyPair, Failure> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(cannot_create)
-}
-
-impl Draft {
-    /// Writes the text with the owner and mode of the file that it replaces, or else with `mode`.
-    fn write(path: &Path, text: &str, mode: u32) -> Result<Self, Failure> {
-        // A symbolic link stays, and its target is replaced.
-        let path = path.canonicalize().unwrap_or_else(|_absent| path.to_owned());
-        let draft = Self { partial: path.with_added_extension("partial"), path };
-        draft.fill(text, mode).map_err(|error| cannot_write(&draft.path, &error))?;
-        Ok(draft)
-    }
-
-    fn fill(&self, text: &str, mode: u32) -> io::Result<()> {
-        let _ = fs::remove_file(&self.partial);
-        let mut file =
-            OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.partial)?;
-        if let Ok(old) = self.path.metadata() {
-            let new = file.metadata()?;
-            if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
-                fchown(&file, Some(old.uid()), Some(old.gid())).map_err(|error| {
-                    io::Error::other(format!("its owner and group cannot be kept: {error}"))
-                })?;
-            }
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
-    }
-
-    fn install(self) -> Result<(), Failure> {
-        fs::rename(&self.partial, &self.path).map_err(|error| cannot_write(&self.path, &error))
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        // It is gone already if it was installed.
-        let _ = fs::remove_file(&self.partial);
-    }
-}
-
-fn cannot_write(path: &Path, error: &io::Error) -> Failure {
-    Failure::Failed(format!("cannot write {}: {error}", path.display()))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]

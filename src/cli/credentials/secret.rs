@@ -1,9 +1,8 @@
 //! The cluster secret: `peerage secret` generates it and `serve` reads it. It comes from a file or
 //! an environment variable, never from an argument, which every local user could read.
 
-use std::fs::OpenOptions;
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,12 +14,18 @@ use rand::TryRng;
 use rand::rngs::SysRng;
 
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::settings::text_file;
+use crate::tools::output_file::{self, Kind, PRIVATE, Replace};
 
 /// Environment variable that holds the secret itself.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_CLUSTER_SECRET";
 /// Maximum size of a secret file.
 const FILE_BYTES_MAX: u64 = 4 * 1024;
+/// The length of an access token. A cluster secret is longer.
+const TOKEN_CHARACTERS: usize = 43;
+/// A file that is only ever created.
+const NEW_FILE: Kind = Kind { name: "new", matches: |_| false, mode: PRIVATE, is_shared: false };
 
 /// Arguments of `secret`.
 #[derive(Args, Debug)]
@@ -43,8 +48,7 @@ pub(crate) struct SecretCommand {
 
 impl SecretCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let secret = Secret::new(random()?);
-        let line = format!("{}\n", secret.to_hex());
+        let line = new_line()?;
         let Some(path) = &self.file else {
             return print(&line);
         };
@@ -52,6 +56,11 @@ impl SecretCommand {
         eprintln!("wrote a new cluster secret to {}; copy it to every node", path.display());
         Ok(())
     }
+}
+
+/// A new secret, as a line of its file.
+pub(super) fn new_line() -> Result<String, Failure> {
+    Ok(format!("{}\n", Secret::new(random()?).to_hex()))
 }
 
 /// Loads the configured cluster secrets: none, one, or two during a rotation.
@@ -66,7 +75,7 @@ fn choose(given: Option<String>, file: Option<&Path>) -> Result<Vec<Secret>, Fai
         (Some(_), Some(file)) => {
             return Err(Failure::Usage(format!(
                 "both {VARIABLE} and the file {} set a cluster secret; use only one",
-                file.display()
+                shown(file)
             )));
         }
         (Some(text), None) => (text, String::from(VARIABLE)),
@@ -128,18 +137,29 @@ pub(in crate::cli) fn random() -> Result<[u8; SECRET_BYTES], Failure> {
     Ok(bytes)
 }
 
-/// Creates a file that only its owner can read.
-fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
-    let mut options = OpenOptions::new();
-    let made = options.write(true).create_new(true).mode(0o600).open(path);
-    made.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-        .map_err(|error| Failure::Failed(format!("cannot create {}: {error}", path.display())))
+/// Creates a file that only its owner can read. It must not exist.
+pub(super) fn create_private(path: &Path, text: &str) -> Result<(), Failure> {
+    output_file::write(&host::system(), path, &NEW_FILE, Replace::Nothing, text.as_bytes())
+}
+
+/// The name of a credential's file for a message. The credential itself may have been given.
+pub(super) fn shown(path: &Path) -> String {
+    let name = path.to_string_lossy();
+    let is_credential = |word: &str| {
+        word.len() >= TOKEN_CHARACTERS
+            && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+    };
+    if name.split_whitespace().any(is_credential) && !path.exists() {
+        String::from("the file, whose name looks like a credential")
+    } else {
+        name.into_owned()
+    }
 }
 
 /// Reads a small file, and warns if it is world-readable.
 pub(in crate::cli) fn read_private(path: &Path) -> Result<String, Failure> {
     let cannot =
-        |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", path.display()));
+        |error: std::io::Error| Failure::Usage(format!("cannot read {}: {error}", shown(path)));
     let text = text_file::read(path, FILE_BYTES_MAX).map_err(cannot)?;
     if std::fs::metadata(path).map_err(cannot)?.permissions().mode() & 0o007 != 0 {
         let path = path.display();

@@ -1,6 +1,9 @@
-//! Client authentication tokens: `peerage token` creates and lists them, `serve` loads their
-//! digests, and the data commands present one. A token is printed only when it is created; nodes
-//! store only its SHA-256.
+//! Client authentication tokens: `peerage token` creates, lists and revokes them, `serve` loads
+//! their digests, and the data commands present one. A token is printed only when it is created;
+//! nodes store only its SHA-256.
+//!
+//! A start refuses a file with an invalid line. A revocation and a reload skip that line, so that
+//! no mistake elsewhere in the file keeps a token alive.
 
 use std::path::{Path, PathBuf};
 
@@ -11,12 +14,17 @@ use peerage_core::api::access::scope::AccessScope;
 use peerage_core::api::{Grant, Role, Tokens, TokensExt, is_name};
 use peerage_core::config::Config;
 
-use super::secret::{print, random};
+use super::secret::{print, random, shown};
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::settings::{home, text_file};
+use crate::tools::output_file::{Draft, Kind, PRIVATE, Replace};
 
 /// Environment variable that holds the token for the data commands.
 pub(in crate::cli) const VARIABLE: &str = "PEERAGE_TOKEN";
+/// An edit keeps every other line, and its command checks the whole file.
+const TOKENS_FILE: Kind =
+    Kind { name: "a tokens file", matches: |_| true, mode: PRIVATE, is_shared: true };
 
 /// Arguments of `token`.
 #[derive(Args, Debug)]
@@ -24,7 +32,7 @@ pub(in crate::cli) const VARIABLE: &str = "PEERAGE_TOKEN";
 A node started with --tokens-file requires clients to authenticate: AUTH TOKEN or HELLO 3 AUTH NAME
 TOKEN over RESP, {\"cmd\":\"AUTH\",\"token\":TOKEN} over newline-JSON, and PEERAGE_TOKEN or
 --token-file for peerage commands. Give every node the same file. Nodes read it at startup and on
-SIGHUP. To revoke a token, delete its line and send SIGHUP to every node.
+SIGHUP, so after `create` or `revoke`, copy it to every node and send each SIGHUP.
 
 --bucket, --prefix and --channel limit a token to what they name. Each may be repeated. In a prefix
 or channel, %20 is a space, %25 a percent sign, and so on for any byte.
@@ -34,7 +42,8 @@ Examples:
   peerage token create report --role read --tokens-file tokens
   peerage token create shop --prefix shop: --channel 'shop.*' --tokens-file tokens
   peerage token list --tokens-file tokens
-  peerage serve --tokens-file tokens")]
+  peerage token revoke shop --tokens-file tokens
+  peerage serve --tokens-file tokens --cluster-secret-file cluster.secret")]
 pub(crate) struct TokenCommand {
     #[command(subcommand)]
     what: What,
@@ -51,7 +60,16 @@ enum What {
         role: RoleWord,
         #[command(flatten)]
         scope: ScopeFlags,
-        /// Tokens file to append to; created if missing
+        /// Tokens file to add to; created if missing
+        #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
+        #[arg(value_parser = home::parser())]
+        tokens_file: PathBuf,
+    },
+    /// Remove a token from the file; a node refuses it once it has reloaded the file
+    Revoke {
+        /// Token name, as `peerage token list` shows it
+        name: String,
+        /// Tokens file to change
         #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
         #[arg(value_parser = home::parser())]
         tokens_file: PathBuf,
@@ -107,6 +125,18 @@ impl TokenCommand {
                 );
                 Ok(())
             }
+            What::Revoke { name, tokens_file } => {
+                revoke(name, tokens_file)?;
+                eprintln!(
+                    "removed {name} from {}; it still works until you copy the file to every node \
+                     and send each SIGHUP",
+                    tokens_file.display()
+                );
+                if let Some(problem) = read_valid_lines(tokens_file, None)?.1 {
+                    eprintln!("warning: {problem}");
+                }
+                Ok(())
+            }
             What::List { tokens_file } => {
                 let tokens = read(tokens_file)?;
                 let lines = tokens.grants().zip(tokens.scopes()).map(|(grant, scope)| {
@@ -141,15 +171,15 @@ fn line_end(scope: Option<&AccessScope>) -> String {
 pub(in crate::cli) fn load(config: &Config) -> Result<Option<Tokens>, Failure> {
     let Some(path) = &config.tokens_file else { return Ok(None) };
     let tokens = read(path)?;
-    if tokens.is_empty() {
-        let text = format!(
-            "{} contains no tokens, so no client could authenticate; add one with `peerage token \
-             create NAME --tokens-file {0}`",
-            path.display()
-        );
-        return Err(Failure::Usage(text));
-    }
-    Ok(Some(tokens))
+    if tokens.is_empty() { Err(Failure::Usage(no_tokens(path))) } else { Ok(Some(tokens)) }
+}
+
+fn no_tokens(path: &Path) -> String {
+    format!(
+        "{} contains no tokens, so no client can authenticate; add one with `peerage token create \
+         NAME --tokens-file {0}`",
+        path.display()
+    )
 }
 
 /// The token that the data commands present: from `file`, or else from the environment.
@@ -180,6 +210,11 @@ pub(in crate::cli) fn generate() -> Result<String, Failure> {
     Ok(URL_SAFE_NO_PAD.encode(random()?))
 }
 
+/// Adds a token without a scope.
+pub(super) fn create_unlimited(name: &str, role: Role, path: &Path) -> Result<String, Failure> {
+    create(name, role, &ScopeFlags::default(), path)
+}
+
 fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<String, Failure> {
     if !is_name(name) {
         let text = "a token name must be 1 to 64 visible ASCII characters, without spaces";
@@ -187,16 +222,53 @@ fn create(name: &str, role: Role, scope: &ScopeFlags, path: &Path) -> Result<Str
     }
     let scope =
         scope.parse().map_err(|why| Failure::Usage(format!("{why}; no token was added")))?;
-    let known = if path.exists() { read(path)? } else { Tokens::default() };
-    if known.grants().any(|grant| grant.name == name) {
+    let draft = begin_edit(path)?;
+    let mut text = if path.exists() { read_text(path)? } else { String::new() };
+    if parse(path, &text, None)?.grants().any(|grant| grant.name == name) {
         let text = format!("{} already has a token named {name}", path.display());
         return Err(Failure::Usage(text));
     }
     let token = generate()?;
-    let line = Grant::of(&token, role, name).line() + &line_end(scope.as_ref());
-    text_file::append_line(path, &line)
-        .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
+    if !text.is_empty() && !text.ends_with('\n') {
+        text.push('\n');
+    }
+    text.extend([&Grant::of(&token, role, name).line(), &line_end(scope.as_ref()), "\n"]);
+    draft.write_all(text.as_bytes())?;
+    draft.commit()?;
     Ok(token)
+}
+
+/// Removes the lines with this name, and any other line of the same token.
+fn revoke(name: &str, path: &Path) -> Result<(), Failure> {
+    let draft = begin_edit(path)?;
+    let text = read_text(path)?;
+    let digest_of = |line: &str| line.split_whitespace().next().map(str::to_ascii_lowercase);
+    let is_named = |line: &&str| {
+        !line.trim_start().starts_with('#') && line.split_whitespace().nth(2) == Some(name)
+    };
+    let mut digests: Vec<String> = text.lines().filter(is_named).filter_map(digest_of).collect();
+    // Prose is no token, whatever its third word is.
+    digests.retain(|it| it.len() == 64 && it.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    if digests.is_empty() {
+        // The name is not repeated, because the token itself may have been given.
+        return Err(Failure::Failed(format!(
+            "{} has no token of that name, so nothing was revoked; `peerage token list` shows the \
+             names",
+            path.display()
+        )));
+    }
+    let is_kept = |line: &&str| digest_of(line).is_none_or(|digest| !digests.contains(&digest));
+    draft.write_all(text.split_inclusive('\n').filter(is_kept).collect::<String>().as_bytes())?;
+    draft.commit()
+}
+
+/// Takes the lock, so that no concurrent edit can bring a revoked token back.
+fn begin_edit(path: &Path) -> Result<Draft, Failure> {
+    let draft = Draft::begin(&host::system(), path, &TOKENS_FILE, Replace::OwnKindOnly)?;
+    if draft.is_stream() {
+        return Err(Failure::Usage(format!("{} is not a regular file", path.display())));
+    }
+    Ok(draft)
 }
 
 fn read(path: &Path) -> Result<Tokens, Failure> {
@@ -205,12 +277,34 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
 
 /// The tokens of a file, and perhaps one more.
 pub(in crate::cli) fn read_with(path: &Path, more: Option<&Grant>) -> Result<Tokens, Failure> {
-    let text = text_file::read(path, text_file::BYTES_MAX)
-        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))?;
-    let lines: Vec<_> = text.lines().map(without_comment).chain(more.map(Grant::line)).collect();
-    Tokens::parse(&lines.join("\n")).map_err(|bad| {
+    parse(path, &read_text(path)?, more)
+}
+
+/// The same for a running node: the tokens of the valid lines, and why a start would fail.
+pub(in crate::cli) fn read_valid_lines(
+    path: &Path,
+    more: Option<&Grant>,
+) -> Result<(Tokens, Option<String>), Failure> {
+    let (tokens, bad) = Tokens::parse_valid_lines(&significant(&read_text(path)?, more));
+    let bad = bad.map(|bad| format!("invalid lines of {} grant nothing: {bad}", path.display()));
+    let problem = bad.or_else(|| tokens.is_empty().then(|| no_tokens(path)));
+    Ok((tokens, problem))
+}
+
+fn read_text(path: &Path) -> Result<String, Failure> {
+    text_file::read_lossy(path, text_file::BYTES_MAX)
+        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", shown(path))))
+}
+
+fn parse(path: &Path, text: &str, more: Option<&Grant>) -> Result<Tokens, Failure> {
+    Tokens::parse(&significant(text, more)).map_err(|bad| {
         Failure::Usage(format!("{} is not a valid tokens file: {bad}", path.display()))
     })
+}
+
+/// The lines without their comments, and perhaps one more.
+fn significant(text: &str, more: Option<&Grant>) -> String {
+    text.lines().map(without_comment).chain(more.map(Grant::line)).collect::<Vec<_>>().join("\n")
 }
 
 /// Drops a comment after the name, which is the third word and may itself begin with `#`.
@@ -245,6 +339,19 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn a_revocation_removes_every_line_of_its_token_and_nothing_else() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("tokens");
+        let [shop, other] = ["a", "b"].map(|digit| digit.repeat(64));
+        let kept = format!("# the shop\nask the shop\n{other} read shop2 prefix=shop # shop\n");
+        let copy = shop.to_uppercase();
+        std::fs::write(&path, format!("{copy} admin copy\n{kept}{shop} write shop")).unwrap();
+        revoke("shop", &path).unwrap();
+        assert_eq!(revoke("shop", &path).unwrap_err().code(), 1);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), kept);
     }
 
     #[test]

@@ -1,22 +1,26 @@
 //! How the prompt reaches nodes that require tokens or TLS.
 //!
 //! The nodes get one token besides those of the file. It is random, has the role `admin`, and is
-//! never stored.
+//! never stored. Nodes with tokens admit no peer without a cluster secret,
+//! so they get a random one.
 
 use std::path::PathBuf;
 
 use peerage_client::{Client, Tls};
 use peerage_core::api::{Grant, Role, Tokens};
+use peerage_core::cluster::Secret;
 use peerage_core::config::Config;
-use peerage_server::Extras;
+use peerage_server::{Extras, Node};
 
 use super::command_line::Variables;
-use crate::cli::credentials::token;
+use crate::cli::credentials::{secret, token};
 use crate::cli::failure::Failure;
+use crate::cli::serve::reload::apply_tokens;
 
 pub(super) struct Access {
     /// The tokens file, and the token of the prompt.
     tokens: Option<(PathBuf, String)>,
+    pub(super) secret: Option<Secret>,
     /// The CA file, and what it holds.
     tls: Option<(PathBuf, Tls)>,
 }
@@ -29,6 +33,7 @@ impl Access {
         };
         Ok(Self {
             tokens: config.tokens_file.clone().zip(Some(token::generate()?)),
+            secret: config.tokens_file.as_ref().and(Some(Secret::new(secret::random()?))),
             tls: extras.tls.ca_file.clone().map(trust).transpose()?,
         })
     }
@@ -40,7 +45,14 @@ impl Access {
     /// Reads the tokens that the nodes accept.
     pub(super) fn tokens(&self) -> Result<Option<Tokens>, Failure> {
         let Some((file, own)) = &self.tokens else { return Ok(None) };
-        token::read_with(file, Some(&Grant::of(own, Role::Admin, "dev-prompt"))).map(Some)
+        token::read_with(file, Some(&prompt_grant(own))).map(Some)
+    }
+
+    /// Reads them again for these nodes.
+    pub(super) fn reload_tokens<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
+        let Some((file, own)) = &self.tokens else { return };
+        let read = token::read_valid_lines(file, Some(&prompt_grant(own)));
+        nodes.for_each(|node| apply_tokens(node, &read));
     }
 
     pub(super) fn client(&self, addrs: &[String]) -> Client {
@@ -56,4 +68,8 @@ impl Access {
         variables.extend(self.tls.iter().map(|(file, _)| ("PEERAGE_TLS_CA_FILE", file.into())));
         variables
     }
+}
+
+fn prompt_grant(token: &str) -> Grant {
+    Grant::of(token, Role::Admin, "dev-prompt")
 }

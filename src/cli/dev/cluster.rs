@@ -184,6 +184,7 @@ impl Cluster {
         let common = self.extras.clone();
         let (links, mode, http_port) = (self.links.clone(), self.mode, self.http_port(number)?);
         let (redis_mode, tokens) = (self.redis_mode, self.access.tokens()?.map(Arc::new));
+        let secret = self.access.secret.clone();
         let site = self.sites.of(number).map(String::from);
         let dev_node = self.dev_node(number)?;
         if dev_node.node.as_ref().is_some_and(|node| node.failed().is_none()) {
@@ -202,7 +203,7 @@ impl Cluster {
         extras.cluster.mode = mode;
         extras.cluster.redis_standalone = redis_mode == Some(RedisMode::Standalone);
         extras.cluster.prefers_primary = number == 1 && mode == Some(Mode::PrimarySecondary);
-        let options = NodeOptions { links, tokens, ..NodeOptions::default() };
+        let options = NodeOptions { links, secret, tokens };
         let node = Node::start_with(dev_node.config.clone(), options, &extras)
             .map_err(|error| with_number(number, &error))?;
         (dev_node.node, dev_node.is_removed) = (Some(node), false);
@@ -234,12 +235,8 @@ impl Cluster {
         &self.access
     }
 
-    pub(super) fn reload_tokens(&self) -> Result<(), Failure> {
-        let Some(tokens) = self.access.tokens()? else { return Ok(()) };
-        for node in self.nodes.iter().filter_map(|dev_node| dev_node.node.as_ref()) {
-            node.replace_tokens(tokens.clone());
-        }
-        Ok(())
+    pub(super) fn reload_tokens(&self) {
+        self.access.reload_tokens(self.nodes.iter().filter_map(|dev_node| dev_node.node.as_ref()));
     }
 
     /// Starts node `number` as a new member. It must be the next one, or one that was removed.

@@ -17,7 +17,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Args;
-use peerage_server::logging;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
@@ -145,8 +144,6 @@ impl Dev {
 /// Reads the tokens file again on each SIGHUP, as a real node does.
 async fn reload_tokens(mut hangup: Signal, cluster: Arc<Mutex<Cluster>>) {
     while hangup.recv().await.is_some() {
-        if let Err(why) = cluster.lock().expect("no command panics").reload_tokens() {
-            logging::warning(&format!("the old tokens stay valid: {why}"));
-        }
+        cluster.lock().expect("no command panics").reload_tokens();
     }
 }

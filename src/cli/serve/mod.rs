@@ -9,7 +9,7 @@ pub(super) mod log_settings;
 pub(super) mod mode_settings;
 mod notification_settings;
 mod rdb;
-mod reload;
+pub(super) mod reload;
 mod seeds;
 pub(super) mod settings;
 mod slow_log_settings;
@@ -57,6 +57,7 @@ SIGTERM or Ctrl-C shuts down gracefully: requests in flight finish and the log i
 signal stops the node immediately, which is as safe as a power loss.
 SIGHUP reloads the cluster secret, the tokens and the TLS certificates, and from the settings file
 log_level, memory_bytes and sync_bytes_per_s. Changed certificates also load without it.
+`peerage status` shows a reload that has failed.
 Sizes and durations take units, such as 512MiB and 30s; `peerage config check` checks the settings.
 Exit codes: 1 the node could not start or continue, 2 invalid settings.")]
 pub(crate) struct Serve {

@@ -1,9 +1,11 @@
 //! SIGHUP: reads again the files that may change while a node runs.
 //!
-//! A file that cannot be used changes nothing: the node logs why and keeps what it has.
+//! A file that cannot be used changes nothing, except that the valid lines of a tokens file always
+//! apply. The node logs each failure, and STATUS shows it until a reload succeeds.
 
 use std::path::Path;
 
+use peerage_core::api::Tokens;
 use peerage_core::config::Config;
 use peerage_server::{Node, NodeExt, logging};
 use serde_json::{Map, Value};
@@ -37,42 +39,48 @@ impl Reloader {
     pub(super) async fn next(&mut self, node: &Node) {
         self.hangup.recv().await;
         tracing::info!(node = %node.name(), "reloading on SIGHUP");
-        if let Err(why) = self.reload_settings(node) {
-            tracing::error!(node = %node.name(), "the old settings stay: {why}");
+        let failure = match self.reload_settings(node) {
+            Ok(names) if names.is_empty() => None,
+            Ok(names) => Some(format!("{} will apply only after a restart", names.join(", "))),
+            Err(why) => Some(format!("the old settings stay: {why}")),
+        };
+        report(node, "settings", failure);
+        let failure = self.reload_secrets(node).err();
+        report(
+            node,
+            "secrets",
+            failure.map(|it| format!("the old cluster secrets stay valid: {it}")),
+        );
+        if let Some(file) = self.config.tokens_file.as_deref().filter(|it| can_read_again(Some(it)))
+        {
+            apply_tokens(node, &token::read_valid_lines(file, None));
         }
-        if let Err(why) = self.reload_secrets(node) {
-            tracing::error!(node = %node.name(), "the old cluster secrets stay valid: {why}");
-        }
-        self.reload_tokens(node);
-        match node.reload_certificates() {
-            None => {}
-            Some(Ok(())) => tracing::info!(node = %node.name(), "certificates reloaded"),
-            Some(Err(why)) => {
-                tracing::warn!(node = %node.name(), "the old certificates stay: {why}");
-            }
-        }
+        node.reload_certificates();
     }
 
-    fn reload_settings(&self, node: &Node) -> Result<(), Failure> {
+    /// Returns the settings of credentials that have changed, which only a restart applies.
+    fn reload_settings(&self, node: &Node) -> Result<Vec<String>, Failure> {
         if !can_read_again(self.settings.config.as_deref()) {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let loaded = self.settings.load()?;
         node.set_limits(&loaded.config).map_err(|error| Failure::Usage(error.to_string()))?;
         logging::set_level(loaded.logs.level());
         let (reloadable, mut applied) = (self.settings.reloadable(), Vec::new());
+        let mut credentials = Vec::new();
         for (name, value) in effective(&loaded).unwrap_or_default() {
             match reloadable.iter().find(|(known, _)| *known == name) {
                 Some((_, true)) => applied.push(format!("{name} = {value} (flag or variable)")),
                 Some(_) if !value.is_null() => applied.push(format!("{name} = {value}")),
                 None if self.at_start.get(&name) != Some(&value) => {
                     tracing::warn!(node = %node.name(), "the change of {name} needs a restart");
+                    credentials.extend(is_about_credentials(&name).then_some(name));
                 }
                 Some(_) | None => {}
             }
         }
         tracing::info!(node = %node.name(), "settings reloaded: {}", applied.join(", "));
-        Ok(())
+        Ok(credentials)
     }
 
     fn reload_secrets(&self, node: &Node) -> Result<(), Failure> {
@@ -84,18 +92,29 @@ impl Reloader {
         }
         Ok(())
     }
+}
 
-    fn reload_tokens(&self, node: &Node) {
-        match token::load(&self.config) {
-            Ok(None) => {}
-            Ok(Some(tokens)) => {
-                let count = tokens.grants().count();
-                node.replace_tokens(tokens);
-                tracing::info!(node = %node.name(), "tokens reloaded: {count}");
-            }
-            Err(why) => tracing::warn!(node = %node.name(), "the old tokens stay valid: {why}"),
+/// Gives a node what [`token::read_valid_lines`] has returned.
+pub(in crate::cli) fn apply_tokens(node: &Node, read: &Result<(Tokens, Option<String>), Failure>) {
+    match read {
+        Ok((tokens, problem)) => {
+            node.replace_tokens(tokens.clone());
+            report(node, "tokens", problem.clone());
+            tracing::info!(node = %node.name(), "tokens reloaded: {}", tokens.grants().count());
         }
+        Err(why) => report(node, "tokens", Some(format!("the old tokens stay valid: {why}"))),
     }
+}
+
+fn report(node: &Node, kind: &'static str, failure: Option<String>) {
+    node.report_reload(kind, failure.clone());
+    if let Some(failure) = failure {
+        tracing::error!(node = %node.name(), "{failure}");
+    }
+}
+
+fn is_about_credentials(setting: &str) -> bool {
+    setting.starts_with("tls_") || matches!(setting, "tokens_file" | "cluster_secret_file")
 }
 
 /// Whether a file was given, and is no pipe, which would now be empty or block its reader.

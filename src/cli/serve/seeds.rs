@@ -3,6 +3,8 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::num::NonZeroU16;
 
+use crate::tools::redaction::redact_address;
+
 /// The cluster port of a node with the default settings.
 const CLUSTER_PORT_DEFAULT: u16 = 7379;
 
@@ -25,6 +27,8 @@ fn address(word: &str) -> Result<String, String> {
         Ok(format!("{word}:{CLUSTER_PORT_DEFAULT}"))
     } else if let Ok(ip) = word.trim_matches(['[', ']']).parse::<Ipv6Addr>() {
         Ok(SocketAddr::from((ip, CLUSTER_PORT_DEFAULT)).to_string())
+    } else if word.contains('@') {
+        Err(invalid(word))
     } else if is_port(port) && host.rsplit_once(':').is_some_and(|(_, port)| is_port(port)) {
         Err(format!("{}. For a cluster with a primary, use --peers {word}", invalid(word)))
     } else {
@@ -47,5 +51,6 @@ fn is_ipv6(text: &str) -> bool {
 }
 
 fn invalid(word: &str) -> String {
+    let word = redact_address(word);
     format!("invalid seed {word:?}; expected HOST:CLUSTER_PORT, as in --seed 127.0.0.1:7379")
 }

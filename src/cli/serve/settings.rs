@@ -69,7 +69,7 @@ pub(crate) struct Settings {
     /// Data directory [default: peerage-data, or peerage-data-NAME with --peers]
     #[arg(long, value_name = "DIR", env = "PEERAGE_DATA_DIR", hide_env_values = true)]
     data_dir: Option<PathBuf>,
-    /// Address to listen on; any but loopback requires a cluster secret and tokens [default:
+    /// Address to listen on; any but loopback requires a cluster secret, tokens and TLS [default:
     /// 127.0.0.1]
     #[arg(long, value_name = "ADDRESS", env = "PEERAGE_HOST", hide_env_values = true)]
     #[arg(value_parser = parse_host)]
@@ -88,10 +88,12 @@ pub(crate) struct Settings {
     /// generates one. Alternatively, put the secret itself in `PEERAGE_CLUSTER_SECRET`
     #[arg(long, value_name = "FILE", env = "PEERAGE_CLUSTER_SECRET_FILE", hide_env_values = true)]
     cluster_secret_file: Option<PathBuf>,
-    /// File with the digests of client tokens; `peerage token create` adds one
+    /// File with the digests of client tokens; `peerage token create` adds one. A node with tokens
+    /// admits other nodes only with a cluster secret
     #[arg(long, value_name = "FILE", env = "PEERAGE_TOKENS_FILE", hide_env_values = true)]
     tokens_file: Option<PathBuf>,
-    /// Allow remote access without a secret or tokens; for labs only, logs a warning every minute
+    /// Allow remote access without a secret, tokens or TLS; for labs only, logs a warning every
+    /// minute
     #[arg(long, env = "PEERAGE_INSECURE_I_KNOW", hide_env_values = true)]
     #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
@@ -296,13 +298,13 @@ pub(crate) fn read_file(path: &Path) -> Result<String, Failure> {
 }
 
 pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
-    let bad = |error: toml::de::Error| {
-        let error = describe(&error);
-        Failure::Usage(format!("{} is not a valid settings file:\n{error}", path.display()))
-    };
     let text = &units::resolve(&choices::resolve(text)).map_err(|why| {
         Failure::Usage(format!("{} is not a valid settings file: {why}", path.display()))
     })?;
+    let bad = |error: toml::de::Error| {
+        let error = describe(error, text);
+        Failure::Usage(format!("{} is not a valid settings file: {error}", path.display()))
+    };
     let mut extras = Extras::default();
     toml::from_str::<ClusterSettings>(text).map_err(bad)?.apply(&mut extras)?;
     toml::from_str::<SearchSettings>(text).map_err(bad)?.apply(&mut extras);
@@ -330,15 +332,31 @@ pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Loaded, Failure> {
     })
 }
 
-/// The error with its quoted line, which in a wrong file may be long or binary, and with advice.
-fn describe(error: &toml::de::Error) -> String {
-    let cut =
-        |line: &str| line.chars().filter(|character| !character.is_control()).take(1_000).collect();
-    let mut lines: Vec<String> = error.to_string().lines().map(cut).collect();
-    if error.message().starts_with("duplicate key") {
-        lines.push(String::from("an earlier line has this setting too; keep only one of them"));
+/// The error with its line number, its setting and advice. It quotes no line and no value, because
+/// a secret may have been put into the file, or the file may be that of a secret.
+fn describe(mut error: toml::de::Error, text: &str) -> String {
+    let mut description = String::new();
+    if let Some(before) = error.span().and_then(|span| text.get(..span.start)) {
+        let index = before.matches('\n').count();
+        let is_name = |name: &&str| name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+        let setting = text.lines().nth(index).and_then(|line| line.split_once('='));
+        let setting = setting.map(|(name, _)| name.trim()).filter(is_name);
+        let setting = setting.map(|name| format!(" ({name})")).unwrap_or_default();
+        description = format!("line {}{setting}: ", index + 1);
     }
-    lines.join("\n")
+    error.set_input(None);
+    let message = error.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    // Serde quotes the value that it has found, before what it expected.
+    match message.rsplit_once(", expected ").filter(|_| !message.contains(" field `")) {
+        Some((found, expected)) if found.contains(['"', '`']) => {
+            description.extend(["invalid value, expected ", expected]);
+        }
+        Some(_) | None => description.push_str(&message),
+    }
+    if error.message().starts_with("duplicate key") {
+        description.push_str("; an earlier line has this setting too, so keep only one of them");
+    }
+    description.chars().filter(|character| !character.is_control()).take(1_000).collect()
 }
 
 fn parse_host(text: &str) -> Result<IpAddr, String> {

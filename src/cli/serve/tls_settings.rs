@@ -20,19 +20,31 @@ pub(crate) struct TlsSettings {
     /// PEM file with the CAs that issue the certificates of nodes
     #[arg(long, value_name = "FILE", env = "PEERAGE_TLS_CA_FILE", hide_env_values = true)]
     tls_ca_file: Option<PathBuf>,
-    /// Whether a node with a certificate still accepts plaintext [default: required]
+    /// Whether the node accepts plaintext [default: required with a certificate or beyond loopback]
     #[arg(long, value_name = "MODE", env = "PEERAGE_TLS_MODE", hide_env_values = true)]
     tls_mode: Option<ModeWord>,
     /// The same for the client and HTTP ports alone [default: that of --tls-mode]
     #[arg(long, value_name = "MODE", env = "PEERAGE_TLS_CLIENT_MODE", hide_env_values = true)]
-    tls_client_mode: Option<ModeWord>,
+    tls_client_mode: Option<ClientModeWord>,
 }
 
 /// Values of `--tls-mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ModeWord {
+    /// Use no certificate, even beyond loopback; tokens and values travel unencrypted
+    Off,
     /// Use TLS where the other side does, and plaintext elsewhere; for turning TLS on
+    Optional,
+    /// Refuse plaintext
+    Required,
+}
+
+/// Values of `--tls-client-mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ClientModeWord {
+    /// Accept both TLS and plaintext
     Optional,
     /// Refuse plaintext
     Required,
@@ -51,12 +63,22 @@ impl TlsSettings {
             key_file: given.tls_key_file.or(base.key_file),
             ca_file: given.tls_ca_file.or(base.ca_file),
             mode: given.tls_mode.map(ModeWord::mode).or(base.mode),
-            client_mode: given.tls_client_mode.map(ModeWord::mode).or(base.client_mode),
+            client_mode: given.tls_client_mode.map(ClientModeWord::mode).or(base.client_mode),
         }
     }
 }
 
 impl ModeWord {
+    fn mode(self) -> TlsMode {
+        match self {
+            Self::Off => TlsMode::Off,
+            Self::Optional => TlsMode::Optional,
+            Self::Required => TlsMode::Required,
+        }
+    }
+}
+
+impl ClientModeWord {
     fn mode(self) -> TlsMode {
         match self {
             Self::Optional => TlsMode::Optional,

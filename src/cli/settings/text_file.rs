@@ -2,13 +2,12 @@
 //! any line ends, and with or without a final one. A shell may have appended lines in its own
 //! encoding.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use bytesize::ByteSize;
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, UTF_16LE};
 
 /// Largest file of settings or tokens; a thousand tokens take a tenth of it.
 pub(crate) const BYTES_MAX: u64 = 1024 * 1024;
@@ -18,8 +17,16 @@ pub(crate) const STATE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// The text of a file. Byte order marks are dropped at the start of every line, because `cat`
 /// leaves them there when it joins files.
 pub(crate) fn read(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let (text, _) = decode(&read_bytes(path, bytes_max)?)?;
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    decode(&read_bytes(path, bytes_max)?).map(|text| with_unix_line_ends(&text))
+}
+
+/// The same, but invalid bytes become U+FFFD, so that they spoil only their own lines.
+pub(crate) fn read_lossy(path: &Path, bytes_max: u64) -> io::Result<String> {
+    Ok(with_unix_line_ends(&decode_lossy(&read_bytes(path, bytes_max)?).0))
+}
+
+fn with_unix_line_ends(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 /// Counts the bytes as they come, because a pipe or a device has no size.
@@ -32,33 +39,21 @@ fn read_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Adds a line in the file's encoding, and fsyncs it. A new file is readable only by its owner.
-pub(crate) fn append_line(path: &Path, line: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-    let (text, encoding) = decode(&read_bytes(path, BYTES_MAX)?)?;
-    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
-    let start = if text.is_empty() || text.ends_with('\n') { "" } else { newline };
-    let added = format!("{start}{line}{newline}");
-    let bytes = if encoding == UTF_16LE {
-        added.encode_utf16().flat_map(u16::to_le_bytes).collect()
-    } else if encoding == UTF_16BE {
-        added.encode_utf16().flat_map(u16::to_be_bytes).collect()
-    } else {
-        added.into_bytes()
-    };
-    file.write_all(&bytes)?;
-    file.sync_all()
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<String> {
+    match decode_lossy(bytes) {
+        (text, None) => Ok(text),
+        (_, Some(encoding)) => {
+            let why = format!("it is not valid {}; save it as UTF-8", encoding.name());
+            Err(io::Error::new(io::ErrorKind::InvalidData, why))
+        }
+    }
 }
 
-/// The text, and the encoding of its last line.
-pub(crate) fn decode(bytes: &[u8]) -> io::Result<(String, &'static Encoding)> {
+/// The text, and its encoding if some bytes are invalid in that.
+fn decode_lossy(bytes: &[u8]) -> (String, Option<&'static Encoding>) {
     let appended = appended(bytes);
     let (text, encoding, is_malformed) =
         UTF_8.decode(appended.map_or(bytes, |(start, _)| &bytes[..start]));
-    if is_malformed {
-        let why = format!("it is not valid {}; save it as UTF-8", encoding.name());
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-    }
     let mut text = text.into_owned();
     if let Some((start, encoding)) = appended {
         // The change of encoding shows where the new line begins.
@@ -67,7 +62,7 @@ pub(crate) fn decode(bytes: &[u8]) -> io::Result<(String, &'static Encoding)> {
         }
         text.push_str(&encoding.decode_without_bom_handling(&bytes[start..]).0);
     }
-    Ok((text.replace("\n\u{feff}", "\n"), appended.map_or(encoding, |(_, last)| last)))
+    (text.replace("\n\u{feff}", "\n"), is_malformed.then_some(encoding))
 }
 
 /// The start and the encoding of ASCII lines that `>>` has added to a file of another encoding.
@@ -94,25 +89,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_appended_on_its_own_line_in_every_encoding() {
+    fn every_encoding_and_line_end_gives_the_same_text() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
-        for (before, after) in [
-            (&b""[..], "b\n"),
-            (b"a", "a\nb\n"),
-            (b"a\n", "a\nb\n"),
-            (b"a\r\n", "a\r\nb\r\n"),
-            (b"\xff\xfea\0cd\n", "a\ncd\nb\n"),
-            (b"\xef\xbb\xbf", "b\n"),
-            (b"\xef\xbb\xbfa\n\xef\xbb\xbfa", "a\na\nb\n"),
-            (b"\xff\xfea\0", "a\nb\n"),
-            (b"\xfe\xff\0a\0\n", "a\nb\n"),
+        for (bytes, text) in [
+            (&b"a\r\nb\r"[..], "a\nb\n"),
+            (b"\xff\xfea\0cd\n", "a\ncd\n"),
+            (b"\xef\xbb\xbfa\n\xef\xbb\xbfa", "a\na"),
+            (b"\xfe\xff\0a\0\n", "a\n"),
         ] {
-            fs::write(&path, before).unwrap();
-            append_line(&path, "b").unwrap();
-            assert_eq!(decode(&fs::read(&path).unwrap()).unwrap().0, after, "{before:?}");
+            fs::write(&path, bytes).unwrap();
+            assert_eq!(read(&path, BYTES_MAX).unwrap(), text, "{bytes:?}");
         }
         fs::write(&path, b"caf\xe9").unwrap();
         assert!(read(&path, BYTES_MAX).unwrap_err().to_string().contains("save it as UTF-8"));
+        assert_eq!(read_lossy(&path, BYTES_MAX).unwrap(), "caf\u{fffd}");
     }
 }

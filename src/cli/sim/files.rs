@@ -86,7 +86,7 @@ fn read(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
 }
 
 fn decode(path: &Path, bytes: &[u8]) -> Result<String, Failure> {
-    text_file::decode(bytes).map(|(text, _)| text).map_err(|error| {
+    text_file::decode(bytes).map_err(|error| {
         let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         invalid(
             path,

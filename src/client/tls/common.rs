@@ -44,7 +44,8 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     match found {
         Ok(found) if found.is_empty() => Err(String::from("it holds no PEM certificate")),
         Ok(found) => Ok(found),
-        Err(error) => Err(format!("it is not valid PEM: {error}")),
+        // The error would quote a line, which may be a whole private key.
+        Err(_) => Err(String::from("it is not valid PEM")),
     }
 }
 

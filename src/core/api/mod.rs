@@ -47,7 +47,8 @@ pub use crate::legacy::fault::Subcode;
 use crate::time::Hlc;
 pub use access::session::{IN_SESSION, Session, SessionExt};
 pub use access::{
-    Access, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens, TokensExt, is_name,
+    Access, AccessChange, AccessExt, BadTokens, Denial, Grant, Role, TOKEN_BYTES, Tokens,
+    TokensExt, is_name,
 };
 pub use audience::Port;
 pub(crate) use bucket::functions_bucket;

@@ -90,6 +90,11 @@ impl Cluster {
 
 #[easy_ext::ext(ClusterExt)]
 pub impl Cluster {
+    /// Whether its stored layout has more than one member.
+    fn has_peers(&self) -> bool {
+        self.cx.chain.layout().is_some_and(|layout| layout.roles.len() > 1)
+    }
+
     /// As [`Cluster::admit`], for a link that would use this version of the peer protocol.
     fn admit_version(&self, hello: &Hello, protocol: u8) -> Result<(), Refusal> {
         self.admit(hello)?;

@@ -51,7 +51,7 @@ pub use status::gauges::{Gauges, GaugesExt, Process};
 pub use status::health::Readiness;
 pub use status::sites::{SiteReport, SiteTraffic};
 
-use crate::api::{Access, AccessExt, Fault, Port, Session, Tokens};
+use crate::api::{Access, AccessChange, AccessExt, Fault, Port, Session, Tokens};
 use crate::cluster::{LayoutExt, View};
 use crate::limits::{INLINE_BYTES_MAX, UNAUTHENTICATED_BYTES_MAX};
 pub use crate::redis::commands::released as commands;
@@ -141,8 +141,14 @@ impl Connection {
     }
 
     /// Checks the connection against the tokens that are valid now.
-    pub fn use_tokens(&mut self, tokens: Arc<Tokens>) {
-        self.session.access.use_tokens(tokens);
+    #[inline]
+    pub fn use_tokens(&mut self, tokens: &Arc<Tokens>) -> AccessChange {
+        self.session.access.use_tokens(tokens)
+    }
+
+    /// Whether its client waits for published messages, invalidations or monitored commands.
+    pub fn is_listening(&self) -> bool {
+        matches!(&self.codec, Codec::Resp(decoder) if decoder.is_listening())
     }
 
     /// Places the keys of the next calls by the layout of this view.

@@ -17,6 +17,7 @@ pub(super) mod pushes;
 pub(super) mod rdb;
 pub(super) mod reaper;
 pub(super) mod reject;
+mod revocation;
 pub(super) mod slab;
 pub(super) mod socket;
 pub(super) mod subscribers;
@@ -218,11 +219,6 @@ impl Client {
     /// Sets the remaining authentication lockout in milliseconds, if any.
     pub(crate) fn deny_for(&mut self, denied_ms: Option<u64>) {
         self.codec.deny_for(denied_ms);
-    }
-
-    /// Checks the connection against the tokens that are valid now.
-    pub(crate) fn use_tokens(&mut self, tokens: Arc<Tokens>) {
-        self.codec.use_tokens(tokens);
     }
 
     /// Buffers bytes read from the socket.

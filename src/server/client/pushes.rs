@@ -137,7 +137,9 @@ impl Shell {
     /// Lets `write` append to the output of a connection.
     fn push(&self, socket: &ClientSocket, write: impl FnOnce(&mut Connection, &mut BytesMut)) {
         let unread = socket.client.borrow().outgoing.len();
-        if !socket.client.borrow().codec.is_authenticated() {
+        if !self.apply_tokens(socket, self.shared.security.tokens().as_ref())
+            || !socket.client.borrow().codec.is_authenticated()
+        {
             self.disconnect(socket);
         } else if unread > SUBSCRIBER_BYTES_MAX || unread > PRESSURE_READ_BYTES && self.is_full(0) {
             self.disconnect_for_memory(socket);

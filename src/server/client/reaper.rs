@@ -95,8 +95,8 @@ pub(crate) async fn sweep(shell: Rc<Shell>) {
 }
 
 fn check_timeouts(shell: &Shell, now: Mono, slot: u32, socket: &ClientSocket, timeouts: Timeouts) {
-    if let Some(tokens) = shell.shared.security.tokens() {
-        socket.client.borrow_mut().use_tokens(tokens);
+    if !shell.apply_tokens(socket, shell.shared.security.tokens().as_ref()) {
+        return;
     }
     if socket.client.borrow_mut().on_sweep() {
         settle(shell, slot, socket);

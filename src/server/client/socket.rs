@@ -310,10 +310,13 @@ impl Shell {
     fn settle_rounds(&self, now: Now, slot: u32, socket: &ClientSocket) {
         let view = self.view.borrow();
         let facts = self.shared.facts(now, &view, socket.connection);
-        let mut client = socket.client.borrow_mut();
         let shared = &self.shared;
-        if let Some(tokens) = shared.security.tokens() {
-            client.use_tokens(tokens);
+        let tokens = shared.security.tokens();
+        if !self.apply_tokens(socket, tokens.as_ref()) {
+            return;
+        }
+        let mut client = socket.client.borrow_mut();
+        if tokens.is_some() {
             client.deny_for(shared.security.failures.denied_ms(socket.permit.origin, now.mono));
         }
         client.budget_bytes = shared.memory.budget().clients;

@@ -107,12 +107,15 @@ impl Shell {
         let message = &deliveries[0].message;
         let body = (message.len() >= SHARED_BYTES_MIN).then(|| Body::new(message, &self.kept));
         let (view, gauges) = (self.view.borrow(), &self.shared.stats.gauges);
+        let tokens = self.shared.security.tokens();
         let mut has_memory = true;
         for delivery in deliveries {
             for &subscriber in &delivery.subscribers {
                 let Some(socket) = self.subscriber(subscriber) else { continue };
-                if !socket.client.borrow().codec.is_authenticated() {
-                    // Its token was revoked. It could give another, and not know of the gap.
+                if !self.apply_tokens(&socket, tokens.as_ref())
+                    || !socket.client.borrow().codec.is_authenticated()
+                {
+                    // It could give another token, and not know of the gap.
                     self.disconnect(&socket);
                     continue;
                 }

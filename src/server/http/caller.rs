@@ -1,5 +1,6 @@
 //! The client of one request: its authentication, and the commands that it runs on the node.
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,7 +10,9 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
 use peerage_core::api::access::scope::{AccessScope, forbidden};
-use peerage_core::api::{Access, AccessExt, Denial, Fault, Reply, Request, Role};
+use peerage_core::api::{
+    Access, AccessChange, AccessExt, Denial, Fault, Reply, Request, Role, Tokens,
+};
 use peerage_core::cluster::ring::Status;
 use peerage_core::limits::{INBOX_BYTES_MAX, INBOX_INPUTS_MAX};
 use peerage_core::wire::stats::RequestCounters;
@@ -135,14 +138,20 @@ impl Caller {
         Ok(self.access.require(role)?)
     }
 
-    /// Gives the client the role and the scope that its token has now. Returns whether either
-    /// has changed.
+    /// Gives the client the role and the scope that its token has now. Returns whether it may
+    /// have lost any access.
     pub(super) fn reload_tokens(&mut self) -> bool {
-        let before = (self.role(), self.access.scope().cloned());
-        if let Some(tokens) = self.shared.security.tokens() {
-            self.access.use_tokens(tokens);
-        }
-        before != (self.role(), self.access.scope().cloned())
+        let tokens = self.shared.security.tokens();
+        tokens.is_some_and(|tokens| self.access.use_tokens(&tokens) != AccessChange::None)
+    }
+
+    /// Waits until the client's token is revoked.
+    async fn revoked(&self) {
+        let Some(tokens) = &self.shared.security.tokens else { return pending().await };
+        let mut access = self.access.clone();
+        let is_revoked = |tokens: &Arc<Tokens>| access.use_tokens(tokens) == AccessChange::Revoked;
+        // The sender lives as long as the node's state, so the wait cannot fail.
+        let _ = tokens.subscribe().wait_for(is_revoked).await;
     }
 
     /// The highest role that the client has.
@@ -203,11 +212,16 @@ impl Caller {
         Ok(result)
     }
 
-    /// A connection with the client's access.
+    /// A connection with the access that the client's token has now. The headers of its request may
+    /// be much older than the body.
     fn codec(&self) -> Result<wire::Connection, Problem> {
         let (backend, shared) = (self.app.backend()?, &self.shared);
         let mut codec = wire::Connection::new(shared.config.value_bytes_max);
         codec.set_access(self.access.clone());
+        let tokens = shared.security.tokens();
+        if tokens.is_some_and(|tokens| codec.use_tokens(&tokens) == AccessChange::Revoked) {
+            return Err(Denial::WrongToken.into());
+        }
         codec.set_counters(Arc::clone(&backend.counters));
         // The samples count all connections of a host as one client.
         codec.set_remote(self.remote.map(|it| SocketAddr::new(Origin::of(it.ip()).0, 0)));
@@ -224,9 +238,15 @@ impl Caller {
         let mut call = codec.decode(shared.clock.mono(), &mut command).expect("it is complete");
         self.audit(codec);
         wire::Pipeline::fit_alone(&mut call, &shared.view.borrow());
-        let mut exchanged = Exchanged::default();
+        let (mut exchanged, mut has_written) = (Exchanged::default(), false);
         while let Some((slot, request)) = call.next_request() {
-            let reply = backend.submit(request).await?;
+            // A write that is under way gets its true outcome.
+            has_written |= request.op.is_write();
+            let reply = tokio::select! {
+                biased;
+                () = self.revoked(), if !has_written => return Err(Denial::WrongToken.into()),
+                reply = backend.submit(request) => reply?,
+            };
             self.degraded.0.fetch_or(matches!(*reply, Reply::Degraded(_)), Ordering::Relaxed);
             if let Reply::Read(read) = reply.unmarked() {
                 exchanged.context = wire::plain_context(read);

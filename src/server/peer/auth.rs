@@ -99,6 +99,13 @@ pub(crate) fn no_secret() -> Refusal {
     Refusal { code: String::from(CODE_NO_SECRET), text: String::from(text) }
 }
 
+/// The refusal of a node that requires tokens and has no secret, which admits no peer.
+pub(crate) fn no_peers() -> Refusal {
+    let text = "this node requires tokens, so it admits other nodes only with a cluster secret; \
+                start every node with the same --cluster-secret-file";
+    Refusal { code: String::from(CODE_NO_SECRET), text: String::from(text) }
+}
+
 impl AuthStream<'_> {
     /// Runs one exchange for each secret. They say the same until the peer's first proof, which
     /// ends all but one.

@@ -142,6 +142,9 @@ async fn connect_and_handshake(
     addr: &str,
     lane: Lane,
 ) -> Result<(PeerConnection, bool), String> {
+    if !control.shared.security.exposure.admits_peers() {
+        return Err(auth::no_peers().to_string());
+    }
     let timed_out = |_elapsed| String::from("handshake timed out");
     let mut secrets = control.shared.security.secrets().into_iter();
     loop {
@@ -232,6 +235,11 @@ async fn listen(control: &Rc<Control>, mut socket: Stream) -> Result<PeerConnect
     let Frame::Hello(handshake) = receive(stream, &mut received).await? else {
         return Err(out_of_order());
     };
+    if !control.shared.security.exposure.admits_peers() {
+        control.shared.stats.metrics.strangers.increment();
+        let _ = say(stream, Frame::Refusal(auth::no_peers())).await;
+        return Err(auth::no_peers().to_string());
+    }
     let (protocol, lane, hello) = (agreed(&handshake)?, handshake.link, handshake.hello);
     if claim.is_some_and(|claim| !claim.is_of(&hello)) {
         return Err(identity_mismatch(&hello));

@@ -7,6 +7,7 @@ use peerage_core::cluster::{AuthMessage, Nonce, Secret};
 use peerage_core::limits::PENDING_HANDSHAKES_MAX;
 
 use super::*;
+use crate::{Extras, TlsMode, TlsOptions, check_settings};
 
 fn secret(byte: u8) -> Secret {
     Secret::new([byte; 32])
@@ -172,7 +173,7 @@ fn an_address_that_sends_five_wrong_tokens_must_wait_on_every_connection() {
 }
 
 #[test]
-fn a_public_node_starts_only_with_a_secret_and_tokens() {
+fn a_public_node_starts_only_with_a_secret_tokens_and_tls() {
     let folder = tempfile::tempdir().unwrap();
     let host = "0.0.0.0".parse().unwrap();
     let unknown = Config { host, ..config(&folder.path().join("n1"), vec![]) };
@@ -184,7 +185,10 @@ fn a_public_node_starts_only_with_a_secret_and_tokens() {
     assert!(error.to_string().contains("this node has no cluster secret"), "{error}");
     let error = Node::start(unknown, both.clone()).unwrap_err();
     assert!(error.to_string().contains("--advertise-host"), "{error}");
-    Node::start(config.clone(), both).unwrap().kill();
+    let error = Node::start(config.clone(), both.clone()).unwrap_err();
+    assert!(error.to_string().contains("--tls-mode off"), "{error}");
+    let tls = TlsOptions { mode: Some(TlsMode::Off), ..TlsOptions::default() };
+    check_settings(&config, &both, &Extras { tls, ..Extras::default() }).unwrap();
     Node::start(Config { insecure_i_know: true, ..config }, half).unwrap().kill();
 }
 

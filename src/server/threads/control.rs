@@ -186,7 +186,7 @@ pub(crate) fn run(shared: &Arc<Shared>, plane: ControlArguments) -> io::Result<(
         panic::spawn(shared, "the locations", locations::announce(Arc::clone(shared)));
         panic::spawn(shared, "the publications", publications::announce(Arc::clone(shared)));
         if let Some(tls) = shared.security.tls.clone() {
-            panic::spawn(shared, "the certificates", renewal::watch(tls, shared.name.clone()));
+            panic::spawn(shared, "the certificates", renewal::watch(tls, Arc::clone(shared)));
         }
         for name in shared.config.seeds.iter().filter(|seed| seeds::is_name(seed)) {
             panic::spawn(shared, "a seed", seeds::resolve(Rc::clone(&control), name.clone()));

@@ -31,10 +31,12 @@ pub(super) use stream::{Detached, Stream};
 /// Distinct reasons for failed handshakes that are logged each minute.
 const REASONS_MAX: usize = 32;
 
-/// Whether a node with a certificate also accepts plaintext.
+/// Whether a node accepts plaintext.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
+    /// The node has no certificate, and its operator wants that even beyond loopback.
+    Off,
     Optional,
     #[default]
     Required,
@@ -89,7 +91,17 @@ impl Tls {
     /// Reads and checks the files of a node that is advertised as `host`. `None` = TLS is off.
     pub(super) fn load(options: &TlsOptions, host: &str) -> Result<Option<Self>, String> {
         let TlsOptions { cert_file, key_file, ca_file, mode, client_mode } = options.clone();
+        let is_off = [mode, client_mode].contains(&Some(TlsMode::Off));
         let files = match (cert_file, key_file, ca_file) {
+            (None, None, None) if mode == Some(TlsMode::Off) && client_mode.is_none() => {
+                return Ok(None);
+            }
+            _ if is_off => {
+                return Err(String::from(
+                    "--tls-mode off allows no other TLS setting; to accept both TLS and \
+                     plaintext, use --tls-mode optional",
+                ));
+            }
             (Some(cert), Some(key), Some(ca)) => Files { cert, key, ca },
             (None, None, None) if mode.or(client_mode).is_none() => return Ok(None),
             _ => {
@@ -111,11 +123,7 @@ impl Tls {
         }))
     }
 
-    /// Reads the files again. New connections use them; after an error nothing has changed.
-    pub(super) fn reload(&self) -> Result<(), String> {
-        self.install(&self.files.read()?)
-    }
-
+    /// New connections use these files; after an error nothing has changed.
     fn install(&self, contents: &Contents) -> Result<(), String> {
         let credentials = Arc::new(Credentials::load(&self.files, contents, &self.host)?);
         *self.credentials.write().unwrap_or_else(PoisonError::into_inner) = credentials;

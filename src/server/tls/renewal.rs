@@ -1,4 +1,4 @@
-//! Reloads a node's certificate, key and CAs when their files change.
+//! Reloads a node's certificate, key and CAs, on request and when their files change.
 //!
 //! It compares contents, so it notices every way of replacing a file, including the switch of a
 //! directory link by which Kubernetes updates a secret.
@@ -12,9 +12,12 @@ use tokio::time::sleep;
 use super::Tls;
 use super::credentials::Digest;
 use crate::log_target::log;
+use crate::shared::Shared;
 
 /// Time between two reads of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The kind of file, for [`Shared::report_reload`].
+const KIND: &str = "certificates";
 
 /// What the polls have found so far.
 #[derive(Debug, Default)]
@@ -25,15 +28,32 @@ struct Watch {
     logged: Option<String>,
 }
 
-/// Keeps the credentials of the node `name` equal to its files, for as long as the node runs.
-pub(crate) async fn watch(tls: Arc<Tls>, name: String) {
+/// Reads the files now, if the node has any. After an error nothing has changed.
+pub(crate) fn reload(shared: &Shared) {
+    if let Some(tls) = shared.security.tls.as_ref().filter(|tls| !tls.files.has_pipe()) {
+        report(shared, tls.files.read().and_then(|contents| tls.install(&contents)));
+    }
+}
+
+fn report(shared: &Shared, outcome: Result<(), String>) {
+    let failure = outcome.err().map(|why| format!("the old certificates stay: {why}"));
+    shared.report_reload(KIND, failure.clone());
+    if let Some(failure) = failure {
+        log!(WARN, node = %shared.name, "{failure}");
+    } else {
+        log!(INFO, node = %shared.name, "certificates reloaded");
+    }
+}
+
+/// Keeps the credentials of a node equal to its files, for as long as the node runs.
+pub(crate) async fn watch(tls: Arc<Tls>, shared: Arc<Shared>) {
     let mut watch = Watch::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let (tls, name) = (Arc::clone(&tls), name.clone());
+        let (tls, shared) = (Arc::clone(&tls), Arc::clone(&shared));
         // A file system that hangs must not delay heartbeats.
         let polled = spawn_blocking(move || {
-            watch.poll(&tls, &name);
+            watch.poll(&tls, &shared);
             watch
         });
         let Ok(polled) = polled.await else { return };
@@ -42,7 +62,7 @@ pub(crate) async fn watch(tls: Arc<Tls>, name: String) {
 }
 
 impl Watch {
-    fn poll(&mut self, tls: &Tls, name: &str) {
+    fn poll(&mut self, tls: &Tls, shared: &Shared) {
         if tls.files.has_pipe() {
             return;
         }
@@ -54,16 +74,14 @@ impl Watch {
             return;
         }
         if seen == Some(Ok(tls.credentials().digest)) {
-            return;
+            // The files may have been put back after a failure.
+            return shared.report_reload(KIND, None);
         }
         // Unusable files are tried at every poll, because a certificate may become valid later.
-        match contents.and_then(|contents| tls.install(&contents)) {
-            Ok(()) => log!(INFO, node = name, "certificates reloaded: their files changed"),
-            Err(why) if self.logged.as_ref() == Some(&why) => {}
-            Err(why) => {
-                log!(WARN, node = name, "the old certificates stay: {why}");
-                self.logged = Some(why);
-            }
+        let outcome = contents.and_then(|contents| tls.install(&contents));
+        if outcome.is_ok() || outcome.as_ref().err() != self.logged.as_ref() {
+            self.logged = outcome.clone().err();
+            report(shared, outcome);
         }
     }
 }

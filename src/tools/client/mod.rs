@@ -201,6 +201,9 @@ pub(crate) fn parse_addr(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(format!("expected HOST:PORT instead of a URL, such as 127.0.0.1:{port}"));
     }
+    if text.contains('@') {
+        return Err(String::from("expected HOST:PORT without a login; use --token-file"));
+    }
     // The resolver would read such a number as an address in 0.0.0.0/8, where no host is.
     if let Ok(number @ 1..0x0100_0000) = text.parse::<u32>() {
         return parse_addr(&format!("127.0.0.1:{number}"));

@@ -110,6 +110,17 @@ pub struct Access {
     denied_ms: Option<u64>,
 }
 
+/// What a reload of the tokens has taken from a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccessChange {
+    /// Nothing.
+    None,
+    /// Its token has a lower role or another scope.
+    Restricted,
+    /// Its token is gone.
+    Revoked,
+}
+
 impl Role {
     /// Every role, least privileged first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
@@ -193,12 +204,23 @@ impl Tokens {
     /// Parses a tokens file: one token per line, ignoring blank lines and lines that start with
     /// `#`.
     pub fn parse(text: &str) -> Result<Self, BadTokens> {
+        let (tokens, first_bad) = Self::parse_valid_lines(text);
+        first_bad.map_or(Ok(tokens), Err)
+    }
+
+    /// The tokens of the valid lines, and the first line that is not valid. Such a line grants
+    /// nothing.
+    #[doc(hidden)]
+    pub fn parse_valid_lines(text: &str) -> (Self, Option<BadTokens>) {
+        let (mut users, mut first_bad) = (Vec::new(), None);
         let lines = (1..).zip(text.lines().map(str::trim));
-        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let grants = lines.map(|(line, text)| {
-            User::parse(text).map(Arc::new).map_err(|what| BadTokens { line, what })
-        });
-        grants.collect::<Result<_, _>>().map(Self)
+        for (line, text) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
+            match User::parse(text) {
+                Ok(user) => users.push(Arc::new(user)),
+                Err(what) => first_bad = first_bad.or(Some(BadTokens { line, what })),
+            }
+        }
+        (Self(users), first_bad)
     }
 
     /// Whether there are no tokens, so that no client can authenticate.
@@ -317,14 +339,21 @@ impl Access {
 pub impl Access {
     /// Switches to reloaded tokens. The client gets the role and scope that its token has there,
     /// and is no longer authenticated if the token is gone.
-    fn use_tokens(&mut self, tokens: Arc<Tokens>) {
-        if self.tokens.as_ref().is_some_and(|known| Arc::ptr_eq(known, &tokens)) {
-            return;
+    #[inline]
+    fn use_tokens(&mut self, tokens: &Arc<Tokens>) -> AccessChange {
+        if self.tokens.as_ref().is_some_and(|known| Arc::ptr_eq(known, tokens)) {
+            return AccessChange::None;
         }
-        let renewed =
-            |old: Arc<User>| tokens.0.iter().rfind(|it| it.grant.digest == old.grant.digest);
-        self.granted = self.granted.take().and_then(renewed).cloned();
-        self.tokens = Some(tokens);
+        self.tokens = Some(Arc::clone(tokens));
+        let Some(old) = self.granted.take() else { return AccessChange::None };
+        self.granted = tokens.0.iter().rfind(|it| it.grant.digest == old.grant.digest).cloned();
+        match &self.granted {
+            None => AccessChange::Revoked,
+            Some(new) if new.grant.role >= old.grant.role && new.scope == old.scope => {
+                AccessChange::None
+            }
+            Some(_) => AccessChange::Restricted,
+        }
     }
 
     /// Like [`Access::take_failures`], but returns the digests of the tokens, if there are any.
@@ -371,6 +400,26 @@ mod tests {
             let error = Tokens::parse(&text).unwrap_err();
             assert!(error.what.contains(what), "{text}: {error}");
             assert_eq!(error.line, if text.starts_with('\n') { 2 } else { 1 });
+        }
+    }
+
+    #[test]
+    fn a_reload_tells_what_a_client_has_lost_and_a_bad_line_grants_nothing() {
+        let line = |role| Grant::of(TOKEN, role, "app").line();
+        for (text, change) in [
+            (format!("nonsense\n{}", line(Role::Write)), AccessChange::None),
+            (line(Role::Admin), AccessChange::None),
+            (line(Role::Read), AccessChange::Restricted),
+            (line(Role::Write) + " prefix=a", AccessChange::Restricted),
+            (line(Role::Write) + " prefx=a", AccessChange::Revoked),
+            (String::new(), AccessChange::Revoked),
+        ] {
+            let mut access = access();
+            access.authenticate(None, TOKEN.as_bytes()).unwrap();
+            let tokens = Arc::new(Tokens::parse_valid_lines(&text).0);
+            assert_eq!(access.use_tokens(&tokens), change, "{text}");
+            assert_eq!(access.is_authenticated(), change != AccessChange::Revoked);
+            assert_eq!(access.use_tokens(&tokens), AccessChange::None);
         }
     }
 

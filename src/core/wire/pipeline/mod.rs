@@ -331,6 +331,11 @@ impl Pipeline {
         self.calls.front().is_some_and(|entry| entry.call.is_blocking())
     }
 
+    /// Whether any of its calls is a blocking command.
+    pub fn has_blocking_call(&self) -> bool {
+        self.calls.iter().any(|entry| entry.call.is_blocking())
+    }
+
     /// Takes out the oldest call, if its answer can be written.
     #[inline]
     pub fn pop_ready(&mut self) -> Option<Call> {

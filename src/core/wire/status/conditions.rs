@@ -3,7 +3,7 @@
 use crate::cluster::View;
 use crate::shard::{ReplicaCondition, ShardStatus};
 
-/// One reason why a node that is up fails or delays requests.
+/// One reason why a node that is up fails or delays requests, or needs its operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     DiskFull,
@@ -15,6 +15,7 @@ pub enum Condition {
     LogStalled,
     DataOutdated,
     LockOverdue,
+    ReloadFailed,
 }
 
 /// A set of conditions, one bit each. Bits that this version does not know are ignored.
@@ -23,7 +24,7 @@ pub struct Conditions(pub u16);
 
 impl Condition {
     /// The worst comes first.
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::ShardStuck,
         Self::DiskStalled,
         Self::DiskFull,
@@ -33,6 +34,7 @@ impl Condition {
         Self::DiskSlow,
         Self::LogStalled,
         Self::LockOverdue,
+        Self::ReloadFailed,
     ];
 
     /// Its name in STATUS and in the log.
@@ -47,6 +49,7 @@ impl Condition {
             Self::LogStalled => "log_stalled",
             Self::DataOutdated => "data_outdated",
             Self::LockOverdue => "lock_overdue",
+            Self::ReloadFailed => "reload_failed",
         }
     }
 
@@ -62,6 +65,7 @@ impl Condition {
             Self::LogStalled => ("a consensus log is stalled", "its commands fail"),
             Self::DataOutdated => ("the data directory is an old copy", "no write is led"),
             Self::LockOverdue => ("a transaction's lock is overdue", "requests for its keys wait"),
+            Self::ReloadFailed => ("a reload has failed", "changed files do not fully apply"),
         };
         format!("{cause} on {place}, so {effect} there")
     }
@@ -80,6 +84,9 @@ impl Condition {
             }
             Self::LogStalled => "check the disks of the replicas, and the links between them",
             Self::LockOverdue => "bring back a majority of every partition",
+            Self::ReloadFailed => {
+                "see that node's status or log, correct the file, and send SIGHUP"
+            }
         }
     }
 
@@ -95,6 +102,7 @@ impl Condition {
             Self::LogStalled => "no consensus log is stalled any more",
             Self::DataOutdated => "no replica is outdated any more",
             Self::LockOverdue => "no lock is overdue any more",
+            Self::ReloadFailed => "every file is loaded again",
         }
     }
 
@@ -106,7 +114,7 @@ impl Condition {
             Self::DiskStalled | Self::ShardStuck => Some(ReplicaCondition::Stalled),
             Self::ClockWrong => Some(ReplicaCondition::SuspectClock),
             Self::DataOutdated => Some(ReplicaCondition::Outdated),
-            Self::DiskSlow | Self::LogStalled | Self::LockOverdue => None,
+            Self::DiskSlow | Self::LogStalled | Self::LockOverdue | Self::ReloadFailed => None,
         }
     }
 
@@ -122,6 +130,7 @@ impl Condition {
             Self::LogStalled => 64,
             Self::DataOutdated => 128,
             Self::LockOverdue => 256,
+            Self::ReloadFailed => 512,
         }
     }
 }

@@ -94,6 +94,8 @@ pub struct Gauges {
     /// How far the other sites are behind each shard.
     site_lags: Mutex<BTreeMap<ShardId, SiteLags>>,
     flushes: Mutex<BTreeMap<ShardId, Vec<FlushStatus>>>,
+    /// What went wrong at the last reload, by the kind of file.
+    pub(super) reload_failures: Mutex<BTreeMap<&'static str, String>>,
     /// The request counters of each thread that answers clients.
     requests: Mutex<Vec<Arc<RequestCounters>>>,
     pub(crate) slow_log: SlowLog,

@@ -237,7 +237,7 @@ impl Feed {
                     return Err(Fault::ShuttingDown.into());
                 }
             };
-            // A poll may outlast its token. It is then repeated with what the token allows now.
+            // A poll may outlast its scope. It is then repeated with what the token allows now.
             if !self.caller.reload_tokens() {
                 return Ok(batch);
             }

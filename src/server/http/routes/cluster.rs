@@ -80,7 +80,8 @@ struct Member {
     /// `alive`, `suspect`, `down` or `left`.
     health: String,
     /// What is wrong with it: `disk_full`, `out_of_memory`, `disk_stalled`, `disk_slow`,
-    /// `shard_stuck`, `clock_wrong`, `log_stalled`, `lock_overdue` or `data_outdated`.
+    /// `shard_stuck`, `clock_wrong`, `log_stalled`, `lock_overdue`, `data_outdated` or
+    /// `reload_failed`.
     conditions: Vec<String>,
     site: Option<String>,
     zone: Option<String>,

@@ -32,7 +32,7 @@ pub(super) trait Remote {
 }
 
 /// The address of such a server.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub(crate) struct Url {
     pub(crate) is_redis: bool,
     pub(crate) has_tls: bool,
@@ -41,6 +41,13 @@ pub(crate) struct Url {
     user: Option<Vec<u8>>,
     pub(crate) password: Option<Vec<u8>>,
     pub(crate) database: Option<u64>,
+}
+
+/// Leaves out the password.
+impl std::fmt::Debug for Url {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Url").field("addr", &self.addr).finish_non_exhaustive()
+    }
 }
 
 impl Url {

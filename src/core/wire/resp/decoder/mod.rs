@@ -243,6 +243,11 @@ impl Decoder {
         &self.planner.client.name
     }
 
+    pub(in crate::wire) fn is_listening(&self) -> bool {
+        self.planner.subscriptions.counts() != (0, 0, 0)
+            || self.planner.modes.as_ref().is_some_and(|modes| modes.is_listening())
+    }
+
     /// Adds what only a RESP connection has to its line of CLIENT LIST.
     pub(in crate::wire) fn describe(&self, info: &mut ClientInfo) {
         info.settings = self.planner.client.clone();

@@ -134,6 +134,10 @@ impl Modes {
         }
     }
 
+    pub(super) fn is_listening(&self) -> bool {
+        self.cache.is_some() || self.monitor.is_some()
+    }
+
     fn set_replies(&mut self, arguments: Arguments<'_>) -> Result<Body, Refusal> {
         if arguments.is(2, "on") {
             self.replies = ReplyMode::On;

@@ -26,7 +26,7 @@ const PASSING_ERRORS: [&str; 6] =
 const BUSY_ATTEMPTS_MAX: u32 = 120;
 
 /// What it takes to reach a server and be let in.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Login {
     pub(crate) host: Host,
     pub(crate) user: Option<Vec<u8>>,
@@ -90,7 +90,14 @@ impl Server {
             Self::new(addr, login, Connection::open(&login.host, addr, login.tls.as_ref())?);
         if let Some(password) = &login.password {
             let words = [Some(&b"AUTH"[..]), login.user.as_deref(), Some(password)];
-            server.call(&words.into_iter().flatten().collect::<Vec<_>>())?.text()?;
+            let mut reply = server.call(&words.into_iter().flatten().collect::<Vec<_>>())?;
+            // A server that lacks AUTH quotes the arguments after the first comma.
+            if let Reply::Error(error) = &mut reply
+                && error.starts_with(b"ERR unknown")
+            {
+                error.truncate(error.iter().position(|&byte| byte == b',').unwrap_or(error.len()));
+            }
+            reply.text()?;
         }
         server.run_id = server.info()?.and_then(|info| info.get("run_id").map(String::from));
         Ok(server)
