@@ -12,20 +12,43 @@ use super::file_name::{Content, warn_if_misleading};
 use super::host;
 use super::output::text::counted;
 use super::output::{Cell, Format, Printer, print_counts};
-use crate::tools::backup::create::scratch_folder;
 use crate::tools::backup::status::TIMEOUT_MS;
 use crate::tools::export::rdb::RdbExport;
-use crate::tools::export::{self, JsonLines, PROGRESS_LENGTH, Rows};
+use crate::tools::export::{self, Exported, JsonLines, PROGRESS_LENGTH, Rows};
 use crate::tools::host::Progress;
-use crate::tools::json_lines::{TYPE_COLUMN, Values};
+use crate::tools::json_lines::{EXPIRY_FIELD, TYPE_COLUMN, Values};
+use crate::tools::output_file::{self, Draft, Kind, PRIVATE, Replace};
 use crate::tools::pages::Version;
 use crate::tools::parts::Part;
+use crate::tools::spreadsheet::BYTE_ORDER_MARK;
+
+const LINES: Kind = Kind {
+    name: "an export in JSON Lines",
+    matches: |start| start.starts_with(b"{\"key\":\""),
+    mode: PRIVATE,
+    is_shared: false,
+};
+const TABLE: Kind = Kind {
+    name: "an export in CSV",
+    matches: |start| {
+        let start = start.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(start);
+        start.starts_with(b"key,value,peerage_type,")
+    },
+    ..LINES
+};
+/// A file that Redis or Valkey has saved has a property with its version, and may be its only copy.
+const RDB: Kind = Kind {
+    name: "an RDB file of Peerage",
+    matches: |start| start.starts_with(b"REDIS") && start.get(9) != Some(&0xfa),
+    ..LINES
+};
 
 /// Arguments of `export`.
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Writes one {\"key\":K,\"value\":V} line per key, in ring order. If a key or value is not UTF-8, its
-line is base64-encoded and marked as such. Importing the output restores the same bytes.
+line is base64-encoded and marked as such. A key with a TTL has the time of its expiry. Importing
+the output restores the same bytes, types and expiry times.
 
 Examples:
   peerage export > all.jsonl
@@ -39,15 +62,21 @@ With -o csv or -o excel, stdout or a FILE named *.csv gets a table. Otherwise -o
 summary. With --json-values every value must be JSON; use it for data stored by
 `import --json-values`. Other values are reported and skipped, and the exit code is 1.
 Each key is read at its own moment, so an element that moves between keys may be missing or doubled.
-An export holds one bucket, and no TTLs or siblings; `peerage backup` keeps everything.
+An export holds one bucket, and for each key the value that a read shows. The exit code is 1 if that
+leaves out other buckets although --bucket was not given, or the siblings in a bucket with
+--allow-mult or --view siblings. `peerage backup` keeps everything.
 
 With --rdb the file holds databases 0 to 15 with their TTLs, and the functions. It is read like a
-backup, at quorum by default. --bucket takes one bucket; one that is no database becomes database 0.
+backup. --bucket takes one bucket; one that is no database becomes database 0.
 A key with siblings gets the value that a read shows, and is named in a warning. So is a library
 of functions that had to be converted for Redis. If one had to be left out, the exit code is 1.")]
 #[command(mut_arg("level", |it| {
     it.help("Read consistency level [default: the bucket's level, or each with sites]")
 }))]
+#[command(mut_arg("bucket", |it| {
+    it.env(None).help("Bucket to export [default: PEERAGE_BUCKET, or default; see --rdb]")
+}))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
 pub(crate) struct Export {
     /// File to write; - is stdout
     #[arg(default_value = "-")]
@@ -58,6 +87,12 @@ pub(crate) struct Export {
     /// Write an RDB file for Redis 7.0 or later, or Valkey
     #[arg(long, conflicts_with_all = ["json_values", "prefix", "pattern"])]
     rdb: bool,
+    /// Exit with 0 although other buckets or siblings are left out
+    #[arg(long)]
+    allow_partial: bool,
+    /// Replace FILE even if it is not an export in the same format
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     rdb_flags: RdbFlags,
     #[command(flatten)]
@@ -97,12 +132,9 @@ impl Export {
         } else {
             host.progress("export", Some(PROGRESS_LENGTH))
         };
-        let (count, left_out) = if self.file == "-" {
-            self.write(&mut io::stdout().lock(), &progress)?
-        } else {
-            let path = Path::new(&self.file);
-            export::replace(&host, path, |mut file| self.write(&mut file, &progress))?
-        };
+        let kind = if self.table().is_some() { &TABLE } else { &LINES };
+        let Exported { keys: count, skipped: left_out, omissions } =
+            self.with_output(kind, |out| self.write(out, &progress))?;
         eprintln!("export: {}", progress.finish());
         if self.table().is_none() && self.csv_format().is_some() {
             eprintln!("export: the file holds JSON Lines; for CSV, name it *.csv and add -o csv");
@@ -114,7 +146,8 @@ impl Export {
         }
         let values = counted(left_out, "value");
         match (left_out, self.table()) {
-            (0, _) => Ok(()),
+            (0, _) if self.allow_partial => Ok(()),
+            (0, _) => omissions.verdict(),
             (_, Some(_)) => Err(Failure::Failed(format!(
                 "skipped {values} too large for one row; export JSON Lines to include every value"
             ))),
@@ -122,6 +155,35 @@ impl Export {
                 "skipped {values} with invalid JSON; export without --json-values to include every \
                  value"
             ))),
+        }
+    }
+
+    /// Writes to stdout, or to a file that gets its name only if `write` succeeds.
+    fn with_output<T>(
+        &self,
+        kind: &Kind,
+        write: impl FnOnce(&mut dyn Write) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        if self.file == "-" {
+            let mut out = io::stdout().lock();
+            let written = write(&mut out)?;
+            return out.flush().map(|()| written).map_err(Failure::output);
+        }
+        let (path, replace) = (Path::new(&self.file), Replace::from_flag(self.replace));
+        let draft = Draft::begin(&host::system(), path, kind, replace)?;
+        let written = write(&mut draft.file())?;
+        draft.commit().map(|()| written)
+    }
+
+    /// `PEERAGE_BUCKET` may be meant for other commands, so it must not narrow an RDB file.
+    fn bucket(&self) -> Result<Option<String>, Failure> {
+        let from_variable = std::env::var("PEERAGE_BUCKET").ok().filter(|it| !it.is_empty());
+        match (&self.client.bucket, from_variable) {
+            (None, Some(name)) if self.rdb => Err(Failure::Usage(format!(
+                "PEERAGE_BUCKET is set; add --bucket {name} to export only that bucket, or unset \
+                 the variable to export all databases"
+            ))),
+            (chosen, from_variable) => Ok(chosen.clone().or(from_variable)),
         }
     }
 
@@ -138,16 +200,16 @@ impl Export {
         self.csv_format().filter(|_| self.file == "-" || self.has_extension("csv"))
     }
 
-    /// Writes all keys, and returns the numbers of written and of skipped values.
-    fn write(&self, out: &mut dyn Write, progress: &Progress) -> Result<(u64, u64), Failure> {
-        let (client, out) = (&mut self.client.client()?, BufWriter::new(out));
+    fn write(&self, out: &mut dyn Write, progress: &Progress) -> Result<Exported, Failure> {
+        let flags = ClientFlags { bucket: self.bucket()?, ..self.client.clone() };
+        let (client, out) = (&mut flags.client()?, BufWriter::new(out));
         let export = export::Export {
             level: self.level.level(),
             filter: &|scan| self.filter.apply(scan),
-            has_bucket: self.client.bucket.is_some(),
+            bucket: flags.bucket.as_deref(),
         };
         if let Some(format) = self.table() {
-            let table = Printer::new(format, &["key", "value", TYPE_COLUMN], out);
+            let table = Printer::new(format, &["key", "value", TYPE_COLUMN, EXPIRY_FIELD], out);
             return export.write(client, table, progress);
         }
         let values = Values::from_flag(self.json_values);
@@ -162,21 +224,18 @@ impl Export {
             return Err(Failure::Usage(String::from(text)));
         }
         let client = &mut self.client.outside_buckets().client_with_timeout(TIMEOUT_MS)?;
+        let bucket = self.bucket()?;
         let export = RdbExport {
             host: client.host.clone(),
-            bucket: self.client.bucket.as_deref(),
+            bucket: bucket.as_deref(),
             level: self.level.level(),
             no_snapshot: self.rdb_flags.no_snapshot,
             new_streams: self.rdb_flags.new_streams,
-            folder: scratch_folder(&client.host, path),
+            folder: output_file::scratch_folder(&client.host, path),
             is_in_node: false,
             warn: &|text| eprintln!("export: warning: {text}"),
         };
-        let counts = if is_stdout {
-            export.write_stream(client, &mut io::stdout().lock())?
-        } else {
-            export.write_file(client, path)?
-        };
+        let counts = self.with_output(&RDB, |out| export.write(client, out))?;
         warn_if_misleading("export", path, Content::Rdb);
         if let Some(format) = self.client.output {
             print_counts(
@@ -186,7 +245,8 @@ impl Export {
             )?;
         }
         match counts.libraries_left_out {
-            0 => Ok(()),
+            0 if self.allow_partial => Ok(()),
+            0 => counts.omissions.verdict(),
             count => Err(Failure::Failed(format!(
                 "the file lacks {count} of the libraries of functions; Redis can load the rest"
             ))),
@@ -205,7 +265,8 @@ impl<W: Write> Rows for Printer<W> {
             return Ok(Err(String::from("the collection is too large for one row")));
         }
         let kind = version.kind.map_or(Cell::Nothing, Cell::Text);
-        self.row(&[Cell::Bytes(key.into()), Cell::Bytes(version.value), kind]).map(Ok)
+        let expiry = version.expires_ms.map_or(Cell::Nothing, Cell::Time);
+        self.row(&[Cell::Bytes(key.into()), Cell::Bytes(version.value), kind, expiry]).map(Ok)
     }
 
     fn finish(self) -> io::Result<()> {

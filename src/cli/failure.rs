@@ -5,12 +5,16 @@ use std::process::ExitCode;
 use peerage_server::logging;
 
 pub(crate) use crate::tools::failure::Failure;
+use crate::tools::text::printable_lines;
+
+/// The code that a shell gives for a process that SIGPIPE has ended.
+const BROKEN_PIPE: u8 = 141;
 
 impl Failure {
-    /// The exit code of the process, 0 to 3.
+    /// The exit code of the process.
     pub(crate) fn code(&self) -> u8 {
         match self {
-            Self::OutputClosed => 0,
+            Self::OutputClosed => BROKEN_PIPE,
             Self::Failed(_) | Self::Damaged(_) => 1,
             Self::Usage(_) => 2,
             Self::Unknown(_) => 3,
@@ -22,7 +26,8 @@ impl Failure {
         match self {
             Self::OutputClosed => {}
             Self::Failed(_) | Self::Damaged(_) | Self::Usage(_) | Self::Unknown(_) => {
-                logging::error(&self.to_string());
+                // A message may quote stored text.
+                logging::error(&printable_lines(self.to_string().as_bytes()));
             }
         }
         ExitCode::from(self.code())
@@ -36,9 +41,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_output_is_not_a_failure() {
+    fn a_closed_output_is_no_success() {
         let closed = Failure::output(io::ErrorKind::BrokenPipe.into());
-        assert_eq!(closed.code(), 0);
+        assert_eq!(closed.code(), 141);
         let full = Failure::output(io::ErrorKind::StorageFull.into());
         assert_eq!(full.code(), 1);
     }

@@ -15,7 +15,9 @@ use super::host::tls::TlsFlags;
 use super::output::print_counts;
 use super::process::{self, StopSignals};
 use crate::tools::import::remote::{CutOver, Url};
-use crate::tools::import::{self, Apostrophes, Form, Options, Quotes, SourceServer};
+use crate::tools::import::{
+    self, Apostrophes, ExtraKeys, Form, Options, Policy, Quotes, SourceServer,
+};
 use crate::tools::json_lines::{Column, Schema, Values};
 
 /// The variable from which `redis-cli` takes a password too.
@@ -43,9 +45,11 @@ Examples:
   peerage import dump.rdb
   peerage import --from redis://127.0.0.1:6400 every key of every database
   peerage import --from redis://127.0.0.1:6400 --follow --verify
+  peerage import --from redis://127.0.0.1:6400 --follow --replace --delete-extra
 
-Overloaded or unreachable nodes are retried for about a minute. If a key appears twice, its last
-record wins, with a warning. Repeating an import writes the same values again.
+A key that exists with another value or TTL is kept and listed, unless --replace is given. An
+interrupted import can be run again. If a key appears twice, its last record wins, with a warning.
+Overloaded or unreachable nodes are retried for about a minute.
 Exit codes: 1 the listed records were not stored, or the file is ambiguous or damaged and nothing
 was stored, or the copy of a server is incomplete or differs; 3 the outcome of some records is
 unknown.")]
@@ -66,9 +70,18 @@ pub(crate) struct Import {
     /// ones and ends
     #[arg(long, requires = "from", conflicts_with = "file")]
     follow: bool,
-    /// At the end, read the server again and compare every value and TTL with its copy
+    /// At the end, read both sides again and compare every key, value and TTL
     #[arg(long, requires = "from", conflicts_with = "file")]
     verify: bool,
+    /// Replace the keys and libraries of functions that exist and differ
+    #[arg(long)]
+    replace: bool,
+    /// Delete the keys that the server lacks, in all 16 databases unless one is chosen
+    #[arg(long, requires = "from", conflicts_with = "file")]
+    delete_extra: bool,
+    /// Accept keys that the server lacks, which otherwise make --follow and --verify fail
+    #[arg(long, requires = "from", conflicts_with_all = ["file", "delete_extra"])]
+    keep_extra: bool,
     /// Go on although Redis is out of memory, so that it may evict keys or refuse writes
     #[arg(long, requires = "from", conflicts_with = "file")]
     allow_eviction: bool,
@@ -102,8 +115,8 @@ pub(crate) struct Import {
     /// What quotes in a table mean [default: csv; literal in TSV where they enclose no cell]
     #[arg(long, value_name = "MEANING")]
     quotes: Option<Quotes>,
-    /// What to do with an apostrophe before a formula in a table [default: remove it from the
-    /// output of `-o excel`, else keep it]
+    /// What to do with an apostrophe before a formula in a table [default: remove those that
+    /// Peerage has added]
     #[arg(long, value_name = "ACTION")]
     apostrophes: Option<Apostrophes>,
     /// The table has no header; columns are given by number, and default to 1 and 2
@@ -143,6 +156,7 @@ impl Import {
             server: url.map(|url| self.server(url)).transpose()?,
             database: self.database,
             bucket: self.client.bucket.as_deref(),
+            existing: Policy { replaces: self.replace, extra: self.extra_keys() },
             level: self.level.level(),
             connections: self.connections,
         };
@@ -151,6 +165,16 @@ impl Import {
             let counts = [tally.stored, tally.failed, tally.retried];
             print_counts(format, &["stored", "failed", "retried"], &counts)
         })
+    }
+
+    fn extra_keys(&self) -> ExtraKeys {
+        if self.delete_extra {
+            ExtraKeys::Delete
+        } else if self.keep_extra {
+            ExtraKeys::Keep
+        } else {
+            ExtraKeys::Report
+        }
     }
 
     fn server(&self, mut url: Url) -> Result<SourceServer, Failure> {

@@ -24,6 +24,7 @@
 //! | 1 | no such key, an unmet condition, or a failure; the message says what was applied |
 //! | 2 | invalid arguments, variables or settings file; nothing was done |
 //! | 3 | it is unknown whether the write was applied |
+//! | 141 | the reader of the output went away, as `head` does, so the output is incomplete |
 //!
 //! With exit code 3 the message gives the write's id. While nodes remember it, you can safely
 //! repeat the command with `--request-id ID`. Alternatively, `peerage outcome ID KEY` exits with 0

@@ -9,8 +9,8 @@
 //!   they are compact, have `key` before `value`, and escape characters as `export` does.
 //!
 //! Bytes that are not UTF-8 use base64 in both directions, in a line with `"encoding":"base64"`. A
-//! collection has its `type`. An input line may also have a `ttl` and a `bucket`. TTLs are not
-//! exported, because they would restart on import.
+//! collection has its `type`. An input line may also have a `ttl` and a `bucket`. An export
+//! has the time of expiry instead, because a TTL would restart on import.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -35,6 +35,8 @@ pub(crate) const LINE_BYTES_MAX: usize = ESCAPED_BYTES_MAX;
 
 /// The column in which `export` names the type of a collection.
 pub(crate) const TYPE_COLUMN: &str = "peerage_type";
+/// The field or column with the expiry, in milliseconds since the Unix epoch.
+pub(crate) const EXPIRY_FIELD: &str = "peerage_expires_at_ms";
 /// Takes the place of `value` in a line that has one part of a collection.
 pub(crate) const PART_VALUE: &str = "part_value";
 /// The field or column in which `scan` says which part of a collection a `value` is.
@@ -200,7 +202,42 @@ impl Line {
         });
         let label = if kind.is_some() { extra(PART_FIELD)? } else { None };
         let part = part.or(label.as_deref().map(Part::parse)).transpose()?;
-        Ok(Self { part, ..Self::typed(kind, record, ttl.as_deref(), bucket.as_deref())? })
+        let expiry = if schema.ttl == Column::Usual { extra(EXPIRY_FIELD)? } else { None };
+        let line = Self::typed(kind, record, ttl.as_deref(), bucket.as_deref())?;
+        Self { part, ..line }.with_expiry(expiry.as_deref())
+    }
+
+    /// Adds the time in its [`EXPIRY_FIELD`].
+    pub(crate) fn with_expiry(self, text: Option<&str>) -> Result<Self, String> {
+        let Some(text) = text else { return Ok(self) };
+        if self.ttl.is_some() {
+            return Err(format!("it has both a ttl and {EXPIRY_FIELD}; remove one"));
+        }
+        let at_ms = text.parse().map_err(|_not_whole| {
+            let text = text::printable_cut(text.as_bytes(), 60);
+            format!("{EXPIRY_FIELD} is {text}; write all digits of the milliseconds since 1970")
+        })?;
+        Ok(Self { expires_at_ms: Some(at_ms), ..self })
+    }
+
+    /// The deletion of a key that the cluster has.
+    pub(crate) fn deletion(bucket: Option<String>, key: Vec<u8>) -> Self {
+        Self {
+            record: Record { key, value: Vec::new() },
+            ttl: None,
+            ttl_since: None,
+            expires_at_ms: None,
+            is_deletion: true,
+            bucket,
+            kind: None,
+            part: None,
+        }
+    }
+
+    /// What is left of its TTL at this time of the import.
+    pub(crate) fn ttl_left(&self, now: Duration) -> Option<Duration> {
+        let waited = self.ttl_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
+        self.ttl.map(|ttl| ttl.saturating_sub(waited))
     }
 
     /// Like [`Line::checked`] for any type. A collection may be longer, as it can go in parts.

@@ -10,7 +10,7 @@ use super::failure::Failure;
 use super::text;
 
 /// The number of Redis databases, of which the first is the bucket `default`.
-const DATABASES: u8 = 16;
+pub(crate) const DATABASES: u8 = 16;
 
 /// Everything that is stored under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,15 +7,19 @@
 /// Tells a spreadsheet that the file is UTF-8.
 pub(crate) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
+/// The `encoding` of a row of CSV to which [`as_text`] was applied.
+pub(crate) const ENCODING: &str = "apostrophe";
+
 /// The characters that start a formula, with their full-width forms.
 const FORMULA_STARTS: [char; 8] =
     ['=', '+', '-', '@', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
 /// The characters after which a spreadsheet may start a cell inside a field.
 const CELL_ENDS: [char; 4] = [';', '\t', '\n', '\r'];
 
-/// Whether a spreadsheet would run the field as a formula. A signed number is only a number.
-pub(crate) fn is_formula(field: &str) -> bool {
-    starts_formula(field) && !field.trim().parse::<f64>().is_ok_and(f64::is_finite)
+/// Whether a spreadsheet could run any of the field as a formula. A signed number is only a number.
+pub(crate) fn has_formula(field: &str) -> bool {
+    !field.trim().parse::<f64>().is_ok_and(f64::is_finite)
+        && field.split(CELL_ENDS).any(starts_formula)
 }
 
 /// The field with an apostrophe wherever a formula could start.
@@ -79,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_signed_number_is_no_formula() {
-        assert!(["=1", "-1+2", "+cmd", "\n@x", "-inf"].into_iter().all(is_formula));
-        assert!(!["-5", "+1.5e3", "a=1", ""].into_iter().any(is_formula));
+        assert!(["=1", "-1+2", "+cmd", "\n@x", "-inf", "a;=1"].into_iter().all(has_formula));
+        assert!(!["-5", "+1.5e3", "a=1", ""].into_iter().any(has_formula));
     }
 }

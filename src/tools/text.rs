@@ -13,9 +13,17 @@ pub(crate) fn counted(count: impl Display, noun: &str) -> String {
 
 /// Formats `bytes` on one line, escaping control characters and invalid UTF-8.
 pub(crate) fn printable(bytes: &[u8]) -> String {
-    // These would reverse the text that follows them on the line.
-    let sets_direction = |it| matches!(it, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    escaped(bytes, |it| it == '\\' || it.is_control() || sets_direction(it))
+    escaped(bytes, |it| it == '\\' || is_unprintable(it))
+}
+
+/// Like [`printable`] for text that may have escapes already, such as JSON: backslashes stay.
+pub(crate) fn printable_text(text: &str) -> String {
+    escaped(text.as_bytes(), is_unprintable)
+}
+
+/// Whether a terminal would act on a character. Those that set the direction reverse a line.
+pub(crate) fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Like [`printable`], but keeps newlines and tabs. No other control character reaches the

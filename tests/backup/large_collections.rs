@@ -86,8 +86,12 @@ fn every_type_survives_a_backup_an_export_and_get_and_never_arrives_in_half() {
 
     let clear = || KEYS.map(|key| assert_eq!(target.resp().say(&format!("DEL {key}")).int(), 1));
     clear();
-    expect_exit(0, &run(&target, &["import", export]));
+    // The second run finds every key as the file has it.
+    for _ in 0..2 {
+        expect_exit(0, &run(&target, &["import", export]));
+    }
     assert_eq!(contents(&target, READS), expected);
+    assert_eq!(contents(&target, expiries), contents(&source, expiries));
 
     clear();
     for (key, kind) in KEYS.into_iter().zip(["hash", "set", "list", "zset", "stream"]) {

@@ -1,5 +1,7 @@
 //! The change feed over newline-JSON: a consumer that applies it must end equal to a scan.
 
+mod watch;
+
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};

@@ -120,12 +120,13 @@ fn a_node_that_is_cut_off_refuses_while_the_others_go_on() {
 fn a_failed_export_keeps_the_earlier_file() {
     let folder = folder();
     let file = folder.path().join("all.jsonl");
-    fs::write(&file, "yesterday\n").expect("a file can be written");
+    let earlier = b"{\"key\":\"day\",\"value\":\"yesterday\"}\n";
+    fs::write(&file, earlier).expect("a file can be written");
     let path = file.to_str().expect("folders of tests are UTF-8");
     let nowhere = format!("127.0.0.1:{}", free_port());
     expect_exit(1, &["export", path, "--addr", &nowhere]);
     let left: Vec<_> = fs::read_dir(folder.path()).expect("the folder is there").collect();
-    assert_eq!((left.len(), fs::read(&file).expect("it is there")), (1, b"yesterday\n".to_vec()));
+    assert_eq!((left.len(), fs::read(&file).expect("it is there")), (1, earlier.to_vec()));
     let nodes = Node::cluster(1, &[]);
     written(&cli(&["set", "k", "v", "--addr", &nodes[0].addr()]));
     expect_exit(0, &["export", path, "--addr", &nodes[0].addr()]);

@@ -61,7 +61,7 @@ fn a_bucket_is_made_at_one_node_and_used_at_another() {
     assert_eq!(done(two, &["get", "k"]), "plain");
     let line = br#"{"key":"k","value":"imported"}"#;
     let addr = two.addr();
-    let import = ["import", "-", "--bucket", "carts", "--addr", &addr];
+    let import = ["import", "-", "--replace", "--bucket", "carts", "--addr", &addr];
     let output = cli_with_input(&import, line);
     assert!(output.status.success(), "{}", printed(&output));
     assert_eq!(done(one, &["get", "k", "--bucket", "carts"]), "imported");

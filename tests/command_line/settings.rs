@@ -154,14 +154,12 @@ fn appended_lines_count_whatever_the_file_was_saved_as() {
 }
 
 #[test]
-fn csv_is_exact_and_warns_of_a_formula_which_excel_gets_as_text() {
+fn csv_keeps_a_number_and_makes_text_of_a_formula() {
     let node = Node::cluster(1, &[]).remove(0);
     let scan = |format| run(&node, &["scan", "--values", "-o", format]);
     expect_exit(0, &run(&node, &["set", "k", "-5"]));
     assert_eq!(expect_exit(0, &scan("csv")), "key,value,encoding\nk,-5,\n");
     expect_exit(0, &run(&node, &["set", "k", "=1+1"]));
-    let csv = scan("csv");
-    assert_eq!(csv.stdout, b"key,value,encoding\nk,=1+1,\n");
-    has(&expect_exit(0, &csv), "-o excel");
+    assert_eq!(expect_exit(0, &scan("csv")), "key,value,encoding\nk,'=1+1,apostrophe\n");
     assert_eq!(expect_exit(0, &scan("excel")), "\u{feff}key,value,encoding\r\nk,'=1+1,\r\n");
 }

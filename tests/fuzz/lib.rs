@@ -22,6 +22,7 @@ mod tools {
     mod json_lines;
     #[path = "tests/machine.rs"]
     mod machine;
+    mod output_file;
     mod pages;
     mod parts;
     mod spreadsheet;

@@ -48,7 +48,7 @@ fn the_counts_reveal_a_key_that_the_scan_missed_and_one_that_the_cluster_lost() 
     let (node, mut redis) = (Node::cluster(1, &[]).remove(0), source.resp());
     send(&mut redis, ["SET a 1", "SET b 2"]);
     let url = relay::before(&source, ("PTTL", 1), move || send(&mut redis, ["RENAME b c"]));
-    has(&expect_exit(0, &import(&node, &url, &[])), "writes during the copy");
+    has(&expect_exit(1, &import(&node, &url, &[])), "any writes that Redis took during the copy");
     assert_eq!(node.resp().say("GET c"), Value::text("2"));
 
     // Without INFO, a second scan counts the keys once all are stored.
@@ -106,7 +106,7 @@ fn verify_names_every_kind_of_difference_and_no_other() {
         ("PERSIST user", "user: its TTL"),
         ("EXPIRE expiring 9000", "expiring: its TTL"),
         ("SET new 1", "new: it is missing"),
-        ("DEL small", "default has 1 copied key that the source no longer has"),
+        ("DEL small", "small: the source lacks it"),
     ];
     let url = relay::before(&source, ("SCAN", 2), move || send(&mut redis, changes.map(|it| it.0)));
     let printed = expect_exit(1, &import(&node, &url, &["--verify", "--database", "0"]));

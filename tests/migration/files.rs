@@ -5,13 +5,14 @@ use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::Output;
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Output};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value as JsonValue, json};
 
-use crate::harness::{Node, Value, cli_with_input, expect_exit, folder, has, run};
+use crate::harness::{Node, Value, binary, cli_with_input, expect_exit, folder, has, run};
 
 fn import(node: &Node, bytes: impl AsRef<[u8]>, flags: &[&str]) -> Output {
     let folder = folder();
@@ -70,7 +71,7 @@ fn nothing_is_stored_of_a_table_that_turns_out_to_be_ambiguous() {
 }
 
 #[test]
-fn export_warns_of_what_it_leaves_out_and_keeps_the_type_of_a_hash() {
+fn export_fails_if_it_leaves_something_out_and_keeps_the_type_of_a_hash() {
     let node = Node::cluster(1, &[]).remove(0);
     let mut redis = node.resp();
     redis.say("HSET h f v");
@@ -79,15 +80,75 @@ fn export_warns_of_what_it_leaves_out_and_keeps_the_type_of_a_hash() {
     redis.say("DEL h");
     expect_exit(0, &import(&node, &complete.stdout, &[]));
     assert_eq!(redis.say("HGET h f"), Value::text("v"));
-    for line in ["DEL h", "SET k old", "SELECT 2", "SET other v"] {
-        redis.say(line);
+    redis.say("SELECT 2");
+    redis.say("SET other v");
+    expect_exit(0, &run(&node, &["bucket", "create", "carts", "--allow-mult"]));
+    for value in ["milk", "tea"] {
+        expect_exit(0, &run(&node, &["set", "cart", value, "--bucket", "carts"]));
     }
-    node.json().call(&json!({"cmd": "SET", "key": "k", "value": "v", "ttl": 3600, "context": ""}));
-    let partial = run(&node, &["export"]);
-    assert_eq!(partial.stdout, b"{\"key\":\"k\",\"value\":\"v\"}\n");
-    let warning =
-        "left out the TTLs of 1 key, the siblings of 1 key, the keys of other buckets (db2)";
-    has(&expect_exit(0, &partial), warning);
+    for (command, left_out) in [
+        ("export", "the keys of other buckets (carts, db2;"),
+        ("export --rdb", "the keys of other buckets (carts;"),
+        ("export --bucket carts", "lacks the siblings of 1 key"),
+        ("export --rdb --bucket carts", "lacks the siblings of 1 key"),
+    ] {
+        let mut words: Vec<&str> = command.split(' ').collect();
+        has(&expect_exit(1, &run(&node, &words)), left_out);
+        words.push("--allow-partial");
+        expect_exit(0, &run(&node, &words));
+    }
+    assert_eq!(run(&node, &["export", "--bucket", "default"]).stdout, complete.stdout);
+}
+
+#[test]
+fn a_record_whose_time_of_expiry_has_passed_is_skipped() {
+    let node = Node::cluster(1, &[]).remove(0);
+    let table = |at_ms| format!("key,value,peerage_expires_at_ms\nk,v,{at_ms}\n");
+    has(&expect_exit(0, &import(&node, table("1000"), &[])), "skipped 1 record whose TTL");
+    // A spreadsheet saves a long number so.
+    has(&expect_exit(1, &import(&node, table("9E+12"), &[])), "write all digits");
+    assert_eq!(node.resp().say("DBSIZE").int(), 0);
+    expect_exit(0, &import(&node, table("1000"), &["--ttl-column", "none"]));
+    assert_eq!(node.resp().say("TTL k").int(), -1);
+}
+
+#[test]
+fn an_export_is_private_replaces_only_its_own_kind_and_fails_without_a_reader() {
+    let (node, folder) = (Node::cluster(1, &[]).remove(0), folder());
+    node.resp().say("SET k v");
+    for (name, flag, other) in [
+        ("all.jsonl", "--output=jsonl", &b"{\"id\":1}"[..]),
+        ("all.csv", "--output=csv", b"key,value\n"),
+        ("dump.rdb", "--rdb", &super::fixture("redis-7.4.rdb")),
+    ] {
+        let file = folder.path().join(name);
+        let export =
+            |more: &[&str]| run(&node, &[&["export", file.to_str().unwrap(), flag], more].concat());
+        fs::write(&file, other).unwrap();
+        has(&expect_exit(2, &export(&[])), "--replace");
+        assert_eq!(fs::read(&file).unwrap(), other);
+        expect_exit(0, &export(&["--replace"]));
+        expect_exit(0, &export(&[]));
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+    for words in [&["export"][..], &["export", "--rdb"], &["scan"]] {
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut command = Command::new(binary());
+        command.args(words).args(["--addr", &node.addr()]).stdout(closed);
+        expect_exit(141, &command.output().unwrap());
+    }
+}
+
+#[test]
+fn scan_and_conflicts_list_every_key_unless_a_limit_is_given() {
+    let node = Node::cluster(1, &["--durability", "os"]).remove(0);
+    expect_exit(0, &run(&node, &["bucket", "set", "default", "--allow-mult"]));
+    let mut table = String::from("key,value\n");
+    (0..2_200).for_each(|row| writeln!(table, "{},{row}", row % 1_100).unwrap());
+    expect_exit(0, &import(&node, table, &["--replace"]));
+    let count = |words: &[&str]| run(&node, words).stdout.lines().count();
+    assert_eq!([count(&["scan"]), count(&["conflicts"])], [1_100, 2_200]);
+    assert!(count(&["scan", "--limit", "10"]) < 100);
 }
 
 #[test]
@@ -124,7 +185,10 @@ fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
     let (table, flags) = ("Key,TTL,Size\nk,300,1\n", ["--value-column", "size"]);
     has(&expect_exit(0, &import(&node, table, &flags)), "1 record will expire");
     assert!(redis.say("TTL k").int() > 0);
-    expect_exit(0, &import(&node, table, &[&flags[..], &["--ttl-column", "none"]].concat()));
+    expect_exit(
+        0,
+        &import(&node, table, &[&flags[..], &["--ttl-column", "none", "--replace"]].concat()),
+    );
     assert_eq!(redis.say("TTL k").int(), -1);
 
     let flags = ["--value-column", "size", "--bucket", "db1"];
@@ -143,8 +207,10 @@ fn columns_named_ttl_or_bucket_and_quotes_in_tsv_change_nothing_silently() {
         ("q\t\"d\nr\te\n", &[], "quotes in line 2", "\"d"),
     ] {
         let (addr, text) = (node.addr(), format!("key\tvalue\n{rows}"));
-        let output =
-            cli_with_input(&[&["import", "-", "--addr", &addr], flags].concat(), text.as_bytes());
+        let output = cli_with_input(
+            &[&["import", "-", "--replace", "--addr", &addr], flags].concat(),
+            text.as_bytes(),
+        );
         has(&expect_exit(0, &output), note);
         assert_eq!(redis.say("GET q"), Value::text(value));
     }
@@ -177,7 +243,7 @@ fn an_export_as_csv_imports_to_the_same_values() {
     redis.call(&[b"SET", b"k", b"a,\"b\"\n"]);
     assert_eq!(
         run(&node, &["export", "-o", "csv"]).stdout,
-        b"key,value,peerage_type,encoding\nk,\"a,\"\"b\"\"\n\",,\n"
+        b"key,value,peerage_type,peerage_expires_at_ms,encoding\nk,\"a,\"\"b\"\"\n\",,,\n"
     );
     redis.call(&[b"RPUSH", b"list", b"\xff", b"x"]);
     let before = run(&node, &["export"]).stdout;
@@ -191,15 +257,29 @@ fn an_export_as_csv_imports_to_the_same_values() {
 }
 
 #[test]
-fn every_format_of_export_and_scan_imports_to_the_same_values_and_types() {
+fn every_format_of_export_and_scan_imports_to_the_same_values_types_and_ttls() {
     let node = Node::cluster(1, &[]).remove(0);
     let mut redis = node.resp();
-    let texts = ["", " ", "-5", "+44 20", "'=1", "'tis", "\t=1;@2\r-3", "\u{feff}x", "a,\"b\nc,d"];
+    let texts = [
+        "",
+        " ",
+        "-5",
+        "+44 20",
+        "'=1",
+        "'tis",
+        "\t=1;@2\r-3",
+        "\u{feff}x",
+        "a,\"b\nc,d",
+        "\x1b[2J",
+    ];
     for bytes in texts.map(str::as_bytes).into_iter().chain([&b"\xf8\0"[..]]) {
         redis.call(&[b"SET", bytes, bytes]);
     }
     for line in ["HSET h a;=b -1", "SADD s a", "RPUSH l b a", "ZADD z -1.5 m", "XADD x 1-1 f v"] {
         redis.say_with_retries(line);
+    }
+    for key in ["h", "-5"] {
+        assert_eq!(redis.say(&format!("EXPIRE {key} 9000")).int(), 1);
     }
     let sorted = |bucket: &str| -> BTreeSet<String> {
         run(&node, &["export", "--bucket", bucket]).stdout.lines().map(Result::unwrap).collect()
@@ -207,7 +287,8 @@ fn every_format_of_export_and_scan_imports_to_the_same_values_and_types() {
     let exports = ["export", "export -o csv", "export -o excel"].map(String::from);
     let scans = ["json", "jsonl", "csv", "excel"].map(|it| format!("scan --values -o {it}"));
     let expected = sorted("default");
-    assert_eq!(expected.len(), 15);
+    assert_eq!(expected.len(), 16);
+    assert_eq!(expected.iter().filter(|line| line.contains("expires_at_ms")).count(), 2);
     for (number, command) in (1..).zip(exports.iter().chain(&scans)) {
         let written = run(&node, &command.split(' ').collect::<Vec<_>>()).stdout;
         let bucket = format!("db{number}");
@@ -218,6 +299,9 @@ fn every_format_of_export_and_scan_imports_to_the_same_values_and_types() {
     let excel = "\u{feff}key,value,encoding\r\nk,'=1,\r\n";
     expect_exit(0, &import(&node, excel, &["--apostrophes", "keep"]));
     assert_eq!(redis.say("GET k"), Value::text("'=1"));
+    // An apostrophe is data unless the row's encoding says otherwise.
+    expect_exit(0, &import(&node, "key,value,peerage_type,encoding\nplain,'=1,,\n", &[]));
+    assert_eq!(redis.say("GET plain"), Value::text("'=1"));
 }
 
 #[test]
@@ -240,7 +324,10 @@ fn rows_that_share_a_key_or_that_a_quote_joins_are_reported() {
     has(&expect_exit(1, &import(&node, tabs, &[])), "line 2: a quote joins lines");
     assert_eq!(node.resp().say("DBSIZE").int(), 0);
     has(&expect_exit(0, &import(&node, tabs, &["--quotes", "literal"])), "3 keys");
-    has(&expect_exit(0, &import(&node, tabs.replace('\t', ","), &[])), "line 2, a quote joins");
+    has(
+        &expect_exit(0, &import(&node, tabs.replace('\t', ","), &["--replace"])),
+        "line 2, a quote joins",
+    );
     let printed = expect_exit(0, &import(&node, "id,item\n7,tea\n8,jam\n7,milk\n7,bread\n", &[]));
     has(&printed, "2 records replaced an earlier one with the same key, first in line 4 (7), 5");
     let sound = "key\tvalue\tbucket\na\t\"two\nlines\"\tdb1\na\tx\tdb2\n";

@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::contents::{DATABASES, assert_same, fill, send, text};
-use super::{Server, info, redis_cluster, replica_of, setting, url};
+use super::{Server, import, info, redis_cluster, replica_of, setting, url};
 use crate::harness::{
     Node, Process, RedisServer, Resp, Value, binary, expect_exit, folder, generator, has, let_pass,
     run, signal, skip_if_small, wait_for,
@@ -56,10 +56,14 @@ struct Follower {
 impl Follower {
     /// Returns once everything has been copied.
     fn start(source: &RedisServer, node: &Node) -> Self {
+        Self::start_with(source, node, &[])
+    }
+
+    fn start_with(source: &RedisServer, node: &Node, flags: &[&str]) -> Self {
         let folder = folder();
         let mut command = Command::new(binary());
         command.args(["import", "--follow", "--from", &url(source), "--addr", &node.addr()]);
-        command.stderr(File::create(folder.path().join("log")).unwrap());
+        command.args(flags).stderr(File::create(folder.path().join("log")).unwrap());
         let follower = Self { process: Process::start(&mut command), folder };
         follower.wait_for("copied every key");
         follower
@@ -144,8 +148,7 @@ fn flushes_and_missed_changes_remove_only_keys_that_came_from_redis() {
     let (mut redis, mut copy) = (source.resp(), node.resp());
     send(&mut redis, ["SET a 0", "SADD b 0", "SELECT 2", "SET a 2", "SET c 2"]);
     send(&mut copy, ["SET own 1"]);
-    let follower = Follower::start(&source, &node);
-    follower.wait_for("warning: default already has 1 key");
+    let follower = Follower::start_with(&source, &node, &["--keep-extra"]);
     send(&mut redis, ["SWAPDB 0 2", "FLUSHDB", "SET d 2", "SET brief 1 PX 1", "PUBLISH news x"]);
     catch_up(&mut redis);
     let keys =
@@ -169,6 +172,42 @@ fn flushes_and_missed_changes_remove_only_keys_that_came_from_redis() {
     assert_eq!(copy.say("FCALL one 0").int(), 1);
     send(&mut copy, ["DEL own"]);
     assert_same(&mut copy, &mut [source.resp()], &DATABASES);
+}
+
+#[test]
+fn a_repeated_import_ends_equal_to_redis_or_stops_before_the_cut_over() {
+    let Some(source) = RedisServer::start_with(&AT_ONCE) else { return };
+    let (node, mut redis) = (Node::cluster(1, &[]).remove(0), source.resp());
+    send(&mut redis, ["MSET gone 1 changed 1 same 1", "SELECT 2", "SET emptied 1"]);
+    drop(Follower::start(&source, &node));
+    // Without changes in between it needs no flag.
+    drop(Follower::start(&source, &node));
+    send(&mut redis, ["FLUSHDB", "SELECT 0", "DEL gone", "SET changed 2"]);
+    let printed = expect_exit(1, &import(&node, &url(&source), &["--follow"]));
+    has(&printed, "kept 1 existing key with another value or TTL (changed)");
+    has(&printed, "kept 2 existing keys that the source lacks");
+    assert_eq!(node.resp().say("DBSIZE").int(), 3);
+
+    let follower =
+        Follower::start_with(&source, &node, &["--replace", "--delete-extra", "--verify"]);
+    follower.signal("-INT");
+    follower.expect_exit(0);
+    assert_same(&mut node.resp(), &mut [source.resp()], &DATABASES);
+}
+
+#[test]
+fn a_key_that_was_written_here_since_its_copy_survives_changes_of_redis() {
+    let Some(source) = RedisServer::start_with(&AT_ONCE) else { return };
+    let node = Node::cluster(1, &[]).remove(0);
+    let (mut redis, mut copy) = (source.resp(), node.resp());
+    send(&mut redis, ["MSET flushed 1 changed 1 untouched 1"]);
+    let follower = Follower::start(&source, &node);
+    send(&mut copy, ["MSET flushed mine changed mine"]);
+    send(&mut redis, ["FLUSHALL", "SET changed 2"]);
+    follower.signal("-INT");
+    has(&follower.expect_exit(1), "did not change 2 existing keys");
+    assert_eq!(["GET flushed", "GET changed"].map(|it| text(&copy.say(it))), ["mine"; 2]);
+    assert_eq!(copy.say("DBSIZE").int(), 2);
 }
 
 #[test]
@@ -224,6 +263,7 @@ fn a_failover_chooses_a_real_replica_and_stops_the_import() {
     let node = Node::cluster(1, &[]).remove(0);
     for server in Server::ALL {
         let Some(source) = server.start(&[]) else { continue };
+        send(&mut node.resp(), ["FLUSHALL"]);
         let (follower, mut redis) = (Follower::start(&source, &node), source.resp());
         let replica = replica_of(server, &source);
         send(&mut redis, ["SET a 1"]);

@@ -2,6 +2,7 @@
 
 mod completeness;
 mod contents;
+mod existing_keys;
 mod files;
 mod follow;
 mod relay;

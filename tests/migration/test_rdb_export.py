@@ -181,10 +181,11 @@ class RoundTrip(Exports):
             for value in "abc":
                 client.call("KV.PUT", "torn", value, "CONTEXT", context)
             winner = client.call("GET", "torn")
-        file, said = self.export(nodes[0], "-o", "jsonl")
+        self.assertIn("other buckets (carts;", self.export(nodes[0], code=1)[1])
+        self.fetch(nodes[1], code=1)
+        file, said = self.export(nodes[0], "--allow-partial", "-o", "jsonl")
         self.assertEqual(json.loads(said.splitlines()[-1]), {"exported": 4, "with_siblings": 1})
-        self.fetch(nodes[1])
-        for text in ["2 siblings of torn in default", "siblings of 1 key;", "the bucket carts"]:
+        for text in ["2 siblings of torn in default", "siblings of 1 key;"]:
             self.assertIn(text, said)
             nodes[1].wait_log(text)
         with self.redis(file) as redis:
@@ -263,7 +264,7 @@ class RoundTrip(Exports):
         commands = {"jsonl": "export", "RDB": "export --rdb", "backup": "backup create"}
         for right, command in commands.items():
             for extension in [*commands, "gz"]:
-                said = node.cli(*command.split(), self.folder / f"named.{extension}")
+                said = node.cli(*command.split(), self.folder / f"{right}.{extension}")
                 self.assertEqual("despite its name" in said, extension != right, said)
 
     def test_an_empty_cluster_with_a_primary_gives_an_empty_file(self):
@@ -281,6 +282,7 @@ class Refusals(Exports):
         before = file.read_bytes()
         self.assertIn("no such bucket", self.export(node, "--bucket", "nowhere", code=1)[1])
         self.export(node, "--prefix", "k", code=2)
+        self.export(node, env={**os.environ, "PEERAGE_BUCKET": "db1"}, code=2)
         node.cli("set", "libraries", "rubbish", "--bucket", "redis.functions")
         self.assertIn("FUNCTION FLUSH", self.export(node, code=1)[1])
         self.fetch(node, code=1)

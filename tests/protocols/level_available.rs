@@ -45,7 +45,8 @@ fn one_replica_serves_available_requests_and_says_that_they_are_degraded() {
     assert!(read.status.success() && printed(&read).contains("without a majority"));
     let export = run(&nodes[0], &["export", "-"]);
     assert!(!export.status.success() && printed(&export).contains("--level available"));
-    assert!(run(&nodes[0], &["export", "-", "--level", "available"]).status.success());
+    let export = ["export", "-", "--bucket", "default", "--level", "available"];
+    assert!(run(&nodes[0], &export).status.success());
 }
 
 fn check_json(node: &Node) {

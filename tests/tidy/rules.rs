@@ -271,7 +271,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("proptest", &[]),
     ("rand", &["redis", "cluster", "shard", "store", "turn", SHELLS]),
     ("ring", &["tools", "redis", "cluster", "server", "sim", "cli"]),
-    ("rustix", &["server"]),
+    ("rustix", &["server", "cli"]),
     ("rustyline", &["cli"]),
     (
         "serde",

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
+use crate::cli::output::text::printable_text;
 
 const PIPELINE_MAX: usize = 256;
 
@@ -69,7 +70,7 @@ impl fmt::Display for Transaction {
         let partitions: Vec<_> = self.partitions.iter().map(u16::to_string).collect();
         write!(out, "the transaction {} (partitions {}", self.id, partitions.join(", "))?;
         if !self.keys.is_empty() {
-            let keys: Vec<_> = self.keys.iter().map(String::as_str).collect();
+            let keys: Vec<_> = self.keys.iter().map(|key| printable_text(key)).collect();
             write!(out, "; not written: {}", keys.join(", "))?;
         }
         out.write_str(")")

@@ -121,10 +121,10 @@ Lists the keys that have several values (siblings) because of concurrent writes.
 returns the first value listed. To resolve a conflict, read the key with
 `peerage get KEY --siblings` and write it with `peerage set KEY VALUE --context TOKEN`.")]
 pub(crate) struct Conflicts {
-    /// Maximum number of keys to show
-    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    /// Maximum number of keys to show [default: all]
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    limit: u64,
+    limit: Option<u64>,
     /// Resume from the cursor that an earlier listing printed
     #[arg(long, default_value_t = 0)]
     cursor: u64,
@@ -482,7 +482,7 @@ impl Conflicts {
         let mut client = self.client.client()?;
         let columns = &["key", "shown", "value", "version", "written_ms"];
         let mut printer = Printer::new(self.client.format(), columns, io::stdout().lock());
-        let (mut cursor, mut left) = (self.cursor, self.limit);
+        let (mut cursor, mut left) = (self.cursor, self.limit.unwrap_or(u64::MAX));
         let (next, dropped) = loop {
             let call = Call::read("CONFLICTS").text("cursor", &cursor.to_string());
             let call = call.json("summarize", "true");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::time::Duration;
 
 use clap::Args;
 use peerage_client::Call;
@@ -52,10 +53,12 @@ pub(crate) struct Bulk {
 impl Bulk {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let values = Values::from_flag(self.json_values);
+        let host = host::system();
         let lines = read_batch(
-            Input::open(&host::system(), &self.file, None)?,
+            Input::open(&host, &self.file, None)?,
             values,
             self.client.bucket.as_ref(),
+            host.clock.unix_ms(),
         )?;
         let client = ClientFlags { bucket: lines[0].bucket.clone(), ..self.client.clone() };
         let call = self.id.apply(self.level.apply(Call::bulk_set(&lines)))?;
@@ -86,6 +89,7 @@ fn read_batch(
     mut input: Input,
     values: Values,
     bucket: Option<&String>,
+    now_ms: u64,
 ) -> Result<Vec<Line>, Failure> {
     let mut lines: Vec<Line> = Vec::new();
     let mut seen = BTreeSet::new();
@@ -102,6 +106,11 @@ fn read_batch(
         line.bucket = line.bucket.or(bucket.cloned()).filter(|name| name != DEFAULT_BUCKET);
         if line.kind.is_some() || lines.first().is_some_and(|first| first.bucket != line.bucket) {
             return Err(wrong(String::from("a batch holds strings of one bucket")));
+        }
+        if let Some(at_ms) = line.expires_at_ms {
+            let left_ms = at_ms.checked_sub(now_ms).filter(|&it| it > 0);
+            let left_ms = left_ms.ok_or_else(|| wrong(String::from("its TTL has run out")))?;
+            line.ttl = Some(Duration::from_millis(left_ms));
         }
         let record = &line.record;
         bytes += record.key.len() + record.value.len();
@@ -130,7 +139,7 @@ mod tests {
 
     fn batch(lines: &str) -> Result<Vec<Line>, Failure> {
         let input = Input::of(Box::new(io::Cursor::new(lines.to_owned())), None).unwrap();
-        read_batch(input, Values::Text, None)
+        read_batch(input, Values::Text, None, 1_000)
     }
 
     #[test]
@@ -141,6 +150,13 @@ mod tests {
             batch("{\"key\":\"a\",\"value\":1}\n{\"key\":\"a\",\"value\":2}\n").unwrap_err();
         assert!(failure.to_string().contains("line 2: duplicate key a in the batch"));
         assert_eq!(batch("").unwrap_err().code(), 2);
+    }
+
+    #[test]
+    fn an_exported_expiry_becomes_a_ttl() {
+        let line = |at_ms| format!(r#"{{"key":"a","value":1,"peerage_expires_at_ms":{at_ms}}}"#);
+        assert_eq!(batch(&line(3_000)).unwrap()[0].ttl, Some(Duration::from_secs(2)));
+        assert!(batch(&line(1_000)).unwrap_err().to_string().contains("has run out"));
     }
 
     #[test]

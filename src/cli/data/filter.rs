@@ -9,7 +9,7 @@ use peerage_client::Call;
 use super::argument;
 use crate::cli::client::{Client, ReadFlags};
 use crate::cli::failure::Failure;
-use crate::tools::pages::{FullPage, Stored, Version};
+use crate::tools::pages::{self, FullPage, Stored, Version};
 
 /// Key filter flags.
 #[derive(Args, Clone, Debug, Default)]
@@ -45,7 +45,8 @@ pub(crate) fn page(
 ) -> Result<FullPage, Failure> {
     let mut call = level.apply(Call::scan(cursor, limit));
     if content == Content::KeysAndValues {
-        call = call.json("values", "true").json("summarize", "true");
+        // Only this form of the reply has the expiry times.
+        call = pages::with_siblings(call);
     }
     call = filter.apply(call)?;
     let answer = client.call(&call)?;

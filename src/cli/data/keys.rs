@@ -328,8 +328,7 @@ impl Del {
                 }
             }
         }
-        show_written(&written, self.client.output)?;
-        ended
+        ended.and(show_written(&written, self.client.output))
     }
 }
 

@@ -1,12 +1,12 @@
-//! Prints the results of `scan`, so that `import` reads them back with their types.
+//! Prints the results of `scan`, so that `import` reads them back with their types and TTLs.
 //!
 //! CSV has columns for types only if it needs them, so that a table of strings keeps the three
 //! columns that programs rely on. Its rows wait in memory until that is known.
 //!
-//! In `csv` and `excel`, `scan` adds the columns `peerage_type` and `peerage_part` if its result
-//! has a collection or exceeds 64 MiB, and writes a row that would look empty in base64. `import`
-//! recognises `excel` by its header and byte order mark, and removes the apostrophes before
-//! formulas. `--apostrophes keep` or `remove` decides for any table.
+//! In `csv` and `excel`, `scan` adds the columns `peerage_type`, `peerage_part` and
+//! `peerage_expires_at_ms` if its result has a collection or a TTL, or exceeds 64 MiB. It writes a
+//! row that would look empty in base64. `import` recognises `excel` by its header and byte order
+//! mark, and removes the apostrophes before formulas. `--apostrophes` decides for any table.
 
 use std::io::{self, StdoutLock};
 
@@ -14,10 +14,10 @@ use peerage_core::api::collection::{Kind, KindExt};
 
 use super::filter::Content;
 use crate::cli::output::{Cell, Format, Printer};
-use crate::tools::json_lines::{PART_FIELD, Record, TYPE_COLUMN};
+use crate::tools::json_lines::{EXPIRY_FIELD, PART_FIELD, Record, TYPE_COLUMN};
 use crate::tools::parts::Part;
 
-const COLUMNS: [&str; 4] = ["key", "value", TYPE_COLUMN, PART_FIELD];
+const COLUMNS: [&str; 5] = ["key", "value", TYPE_COLUMN, PART_FIELD, EXPIRY_FIELD];
 /// Most memory for rows that wait, in bytes. A longer table gets the columns for types.
 const HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -45,10 +45,16 @@ impl Rows {
     }
 
     /// Prints a string, or a part of a collection of this type.
-    pub(super) fn add(&mut self, record: Record, kind: Option<&str>, part: Part) -> io::Result<()> {
+    pub(super) fn add(
+        &mut self,
+        record: Record,
+        kind: Option<&str>,
+        part: Part,
+        expires_ms: Option<u64>,
+    ) -> io::Result<()> {
         if let Some((held, bytes)) = &mut self.held {
             *bytes += size_of::<Record>() + record.key.len() + record.value.len();
-            if kind.is_none() && *bytes <= HELD_BYTES_MAX {
+            if kind.is_none() && expires_ms.is_none() && *bytes <= HELD_BYTES_MAX {
                 held.push(record);
                 return Ok(());
             }
@@ -58,14 +64,16 @@ impl Rows {
         }
         let label = (part != Part::ONLY).then(|| part.label());
         let mut more = Vec::new();
-        more.extend(kind.map(|kind| (Kind::field_for(kind), kind)));
-        more.extend(label.as_deref().map(|label| (PART_FIELD, label)));
+        more.extend(kind.map(|kind| (Kind::field_for(kind), Cell::Text(kind.into()))));
+        more.extend(label.clone().map(|label| (PART_FIELD, Cell::Text(label))));
+        more.extend(expires_ms.map(|at_ms| (EXPIRY_FIELD, Cell::Time(at_ms))));
         let cell = |text: Option<&str>| text.map_or(Cell::Nothing, |it| Cell::Text(it.into()));
         let cells = [
             Cell::Bytes(record.key),
             Cell::Bytes(record.value),
             cell(kind),
             cell(label.as_deref()),
+            expires_ms.map_or(Cell::Nothing, Cell::Time),
         ];
         self.printer.row_with(&cells[..self.width], &more)
     }
@@ -77,6 +85,6 @@ impl Rows {
 
     fn release(&mut self) -> io::Result<()> {
         let (held, _) = self.held.take().unwrap_or_default();
-        held.into_iter().try_for_each(|record| self.add(record, None, Part::ONLY))
+        held.into_iter().try_for_each(|record| self.add(record, None, Part::ONLY, None))
     }
 }

@@ -17,7 +17,7 @@ use crate::tools::parts::{self, Part};
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Examples:
-  peerage scan                              the first 1,000 keys
+  peerage scan                              every key
   peerage scan --prefix user: --limit 20
   peerage scan --match 'user:*:name' --values -o csv
   peerage scan --cursor 2251799813685248    resume a scan, on any node
@@ -27,10 +27,10 @@ that exists throughout the scan is returned exactly once.")]
 pub(crate) struct Scan {
     #[command(flatten)]
     filter: Filter,
-    /// Maximum number of keys to show
-    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    /// Maximum number of keys to show [default: all]
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    limit: u64,
+    limit: Option<u64>,
     /// Resume from the cursor that an earlier scan printed
     #[arg(long, default_value_t = 0)]
     cursor: u64,
@@ -48,7 +48,7 @@ impl Scan {
         let mut client = self.client.client()?;
         let content = if self.values { Content::KeysAndValues } else { Content::Keys };
         let mut rows = Rows::new(self.client.format(), content);
-        let (mut cursor, mut left, mut shown) = (self.cursor, self.limit, 0);
+        let (mut cursor, mut left, mut shown) = (self.cursor, self.limit.unwrap_or(u64::MAX), 0);
         let next = loop {
             let limit = left.min(limits::PAGE_KEYS_MAX as u64);
             let part = (cursor, limit);
@@ -62,7 +62,8 @@ impl Scan {
                     }
                     let row = Record { key: record.key.clone(), value };
                     shown += usize::from(part.is_first());
-                    rows.add(row, record.shown.kind.as_deref(), part).map_err(Failure::output)
+                    rows.add(row, record.shown.kind.as_deref(), part, record.shown.expires_ms)
+                        .map_err(Failure::output)
                 };
                 if let Some(&Large::Shown(bytes)) = page.large.get(&index) {
                     let address = |call| self.level.apply(call);

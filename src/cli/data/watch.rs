@@ -1,9 +1,8 @@
 //! `watch`: prints the change feed, and resumes it on another node when one fails.
 
 use std::ffi::OsString;
-use std::fs;
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -14,9 +13,11 @@ use serde_json::Value;
 use super::argument;
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
+use crate::cli::output::delivery::Delivery;
 use crate::cli::output::{Format, text};
 use crate::cli::settings::{home, text_file};
 use crate::tools::client::failure;
+use crate::tools::output_file::{self, PRIVATE, Replace};
 
 /// The pause after a round in which no node could answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -24,6 +25,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Values are cut to this many characters in the text format.
 const VALUE_COLUMNS: usize = 100;
+
+const CURSOR_FILE: output_file::Kind = output_file::Kind {
+    name: "a cursor",
+    matches: |start| {
+        start.trim_ascii().iter().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(it))
+    },
+    mode: PRIVATE,
+    is_shared: true,
+};
 
 /// Arguments of `watch`.
 #[derive(Args, Debug)]
@@ -50,7 +60,8 @@ pub(crate) struct Watch {
     /// Resume from this cursor, which needs the same bucket and prefix
     #[arg(long, conflicts_with = "cursor_file", allow_hyphen_values = true)]
     cursor: Option<String>,
-    /// Resume from the cursor in this file, and save it there after each batch; created if missing
+    /// Resume from the cursor in this file, and save it there once the reader of the output has
+    /// taken a batch; created if missing
     #[arg(long, value_name = "FILE", value_parser = home::parser())]
     cursor_file: Option<PathBuf>,
     /// Print the cursor after each batch
@@ -78,7 +89,8 @@ impl Watch {
         if let Some(cursor) = self.first_cursor()? {
             feed = feed.from_cursor(cursor);
         }
-        let mut out = BufWriter::new(io::stdout().lock());
+        let delivery = self.cursor_file.is_some().then(Delivery::to_stdout).transpose();
+        let mut delivery = delivery.map_err(Failure::output)?;
         // A wrong address is an error; a cluster that has answered once is waited for.
         let (mut has_started, mut is_failing) = (false, false);
         let (mut client, mut next_check) = (client.into_client(), Duration::ZERO);
@@ -104,14 +116,20 @@ impl Watch {
             };
             (has_started, is_failing) = (true, false);
             let batch = feed.accept(&answer).map_err(Failure::unreadable)?;
-            self.print(&mut out, &batch, &answer).map_err(Failure::output)?;
-            if let Some(file) = &self.cursor_file {
-                save(file, &batch.cursor).map_err(|error| {
-                    Failure::Failed(format!(
-                        "cannot save the cursor in {}: {error}",
-                        file.display()
-                    ))
-                })?;
+            let mut lines = Vec::new();
+            self.print(&mut lines, &batch, &answer).map_err(Failure::output)?;
+            if let Some((file, delivery)) = self.cursor_file.as_ref().zip(delivery.as_mut()) {
+                delivery.deliver(&lines).map_err(Failure::output)?;
+                let line = format!("{}\n", batch.cursor);
+                output_file::write(
+                    &client.host,
+                    file,
+                    &CURSOR_FILE,
+                    Replace::OwnKindOnly,
+                    line.as_bytes(),
+                )?;
+            } else {
+                io::stdout().write_all(&lines).map_err(Failure::output)?;
             }
             if self.once && batch.is_caught_up {
                 return Ok(());
@@ -153,7 +171,7 @@ impl Watch {
         } else if self.print_cursor {
             writeln!(out, "cursor  {cursor}")?;
         }
-        out.flush()
+        Ok(())
     }
 }
 
@@ -206,13 +224,4 @@ fn line(change: &Change) -> String {
         }
         _ => unreachable!("the client of this build has no other kind of change"),
     }
-}
-
-/// Replaces the file atomically, so that a crash leaves the old cursor or the new one.
-fn save(file: &Path, cursor: &str) -> io::Result<()> {
-    let temporary = file.with_added_extension("new");
-    let mut new = fs::File::create(&temporary)?;
-    writeln!(new, "{cursor}")?;
-    new.sync_data()?;
-    fs::rename(temporary, file)
 }

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use crate::cli::output::progress::Progress;
 use crate::tools::host::{Reporter, Tracker};
+use crate::tools::text::printable_lines;
 
 #[derive(Debug)]
 pub(super) struct Terminal;
@@ -14,7 +15,7 @@ struct Bar(Progress);
 impl Reporter for Terminal {
     fn note(&self, line: &str) {
         // A log on a full disk must not end the command.
-        drop(writeln!(io::stderr(), "{line}"));
+        drop(writeln!(io::stderr(), "{}", printable_lines(line.as_bytes())));
     }
 
     fn track(&self, what: &'static str, length: Option<u64>) -> Box<dyn Tracker> {

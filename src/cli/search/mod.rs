@@ -141,6 +141,13 @@ impl Search {
         if let Some(cursor) = found.cursor.filter(|_| self.sort.is_some() || self.cursor.is_some())
         {
             eprintln!("peerage: note: --all prints the rest, and --cursor {cursor} the next page");
+        } else if self.count_by.is_empty()
+            && format != Format::Table
+            && self.limit.is_none()
+            && self.cursor.is_none()
+            && (shown as u64) < found.total
+        {
+            eprintln!("peerage: note: {shown} of {} matches; see --limit and --all", found.total);
         }
         Ok(())
     }
@@ -201,7 +208,7 @@ fn marked(hit: &Hit, (open, close): (&str, &str)) -> String {
     let mut line = String::new();
     for (at, character) in hit.snippet.chars().enumerate() {
         line.extend(hit.highlights.iter().filter(|(start, _)| *start == at).map(|_| open));
-        line.push(if character.is_control() { ' ' } else { character });
+        line.push(if text::is_unprintable(character) { ' ' } else { character });
         line.extend(hit.highlights.iter().filter(|(_, end)| *end == at + 1).map(|_| close));
     }
     line
@@ -248,7 +255,7 @@ pub(super) fn protect_conditions(args: &mut [OsString]) {
 /// Tells on stderr why the results may not be what the user expects.
 fn print_notes(found: &Hits) {
     for warning in &found.warnings {
-        eprintln!("peerage: warning: {warning}");
+        eprintln!("peerage: warning: {}", text::printable_text(warning));
     }
     let notes = [
         (

@@ -28,5 +28,7 @@ pub(super) fn write(node: mpsc::Sender<DuplexStream>, out: &mut dyn Write) -> Re
         is_in_node: true,
         warn: &|text| tracing::warn!("RDB file: {text}"),
     };
-    export.write_stream(&mut client, out).map(drop).map_err(|why| why.to_string())
+    // Only a failed transfer tells redis-cli that something is missing.
+    let counts = export.write(&mut client, out);
+    counts.and_then(|it| it.omissions.verdict()).map_err(|why| why.to_string())
 }

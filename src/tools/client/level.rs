@@ -54,6 +54,11 @@ impl WriteLevel {
         Self { level: self.level.or(Some(default)), w: self.w }
     }
 
+    /// The same choice for a read.
+    pub(crate) fn as_read(&self) -> ReadLevel {
+        ReadLevel { level: self.level, r: self.w }
+    }
+
     /// The level of a read that precedes these writes: `local` if they stay in the site, and
     /// `quorum` if they need not reach every site.
     pub(crate) fn to_read_first(&self, otherwise: Consistency) -> ReadLevel {

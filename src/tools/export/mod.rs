@@ -2,21 +2,20 @@
 
 pub(crate) mod rdb;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::path::Path;
 
 use peerage_client::Call;
-use peerage_core::api::Level;
+use peerage_core::api::FUNCTIONS_BUCKET;
 use peerage_core::api::collection::{self, KindExt};
 use peerage_core::hash::{DEFAULT_BUCKET, Token};
 use peerage_core::limits;
 
-use super::backup::level;
-use super::client::{Client, ReadLevel};
+use super::backup::{bucket, level};
+use super::client::{Client, ReadLevel, retry};
 use super::failure::Failure;
-use super::host::{Access, File, Host, Progress};
-use super::json_lines::{PART_VALUE, Record, Values};
+use super::host::Progress;
+use super::json_lines::{EXPIRY_FIELD, PART_VALUE, Record, Values};
 use super::pages::{self, FullPage, Large, Stored, Version};
 use super::parts::{self, Part};
 use super::text::{self, counted};
@@ -34,33 +33,42 @@ pub(crate) struct Export<'a> {
     pub(crate) level: ReadLevel,
     /// Limits a scan to the wanted keys.
     pub(crate) filter: &'a dyn Fn(Call) -> Result<Call, Failure>,
-    /// Whether the user has chosen a bucket, and so needs no warning about the others.
-    pub(crate) has_bucket: bool,
+    /// The bucket that the user has chosen. Otherwise the keys of the others count as left out.
+    pub(crate) bucket: Option<&'a str>,
+}
+
+/// What an export has written.
+#[derive(Debug)]
+pub(crate) struct Exported {
+    pub(crate) keys: u64,
+    /// The values that the format cannot hold.
+    pub(crate) skipped: u64,
+    pub(crate) omissions: Omissions,
 }
 
 impl Export<'_> {
-    /// Writes all lines, and returns the numbers of written lines and skipped values.
     pub(crate) fn write(
         &self,
         client: &mut Client,
         mut out: impl Rows,
         progress: &Progress,
-    ) -> Result<(u64, u64), Failure> {
+    ) -> Result<Exported, Failure> {
         let level = level::to_copy(client, "export", &self.level);
         let level = level.map_err(|failure| interrupted(0, failure))?;
         let (mut count, mut left_out) = (0, 0);
-        let (mut next, mut omissions) = (Some(0), Omissions::default());
+        let (mut next, mut with_siblings) = (Some(0), 0);
         while let Some(cursor) = next {
             let scan = pages::with_siblings(Call::scan(cursor, limits::PAGE_KEYS_MAX as u64));
             let scan = (self.filter)(level.apply(scan))?;
             let page = client.read_anywhere(&scan).and_then(|answer| FullPage::of(&answer));
             let page = page.map_err(|failure| interrupted(count, failure))?;
             let before = count;
-            for (index, Stored { key, shown, siblings }) in page.records.into_iter().enumerate() {
+            for (index, record) in page.records.into_iter().enumerate() {
                 let large = page.large.get(&index);
-                omissions.ttls += u64::from(shown.expires_ms.is_some());
-                omissions.siblings +=
-                    u64::from(!siblings.is_empty() || large == Some(&Large::Sibling));
+                let has_siblings = large.is_some() && !record.siblings.is_empty()
+                    || large == Some(&Large::Sibling);
+                with_siblings += u64::from(has_siblings || losing_siblings(&record) > 0);
+                let Stored { key, shown, .. } = record;
                 let mut write = |part: Part, version| {
                     match out.write(&key, part, version).map_err(Failure::output)? {
                         Ok(()) => count += u64::from(part.is_first()),
@@ -90,13 +98,19 @@ impl Export<'_> {
             progress.reach(count - before, reached.0 >> TOKEN_SHIFT);
         }
         out.finish().map_err(Failure::output)?;
-        if !self.has_bucket {
-            omissions.buckets = other_buckets(client);
+        let mut omissions = Omissions::default();
+        if with_siblings > 0 {
+            let keys = counted(with_siblings, "key");
+            progress.note(&format!(
+                "export: warning: left out the siblings of {keys}; each has what a read shows"
+            ));
+            let bucket = self.bucket.unwrap_or(DEFAULT_BUCKET).to_owned();
+            omissions.add_siblings(client, &BTreeMap::from([(bucket, with_siblings)]))?;
         }
-        if let Some(warning) = omissions.warning() {
-            progress.note(&format!("export: warning: {warning}"));
+        if self.bucket.is_none() {
+            omissions.add_buckets(client, &level, &|name| name == DEFAULT_BUCKET)?;
         }
-        Ok((count, left_out))
+        Ok(Exported { keys: count, skipped: left_out, omissions })
     }
 }
 
@@ -122,9 +136,12 @@ impl<W: Write> Rows for JsonLines<W> {
         part: Part,
         version: Version,
     ) -> io::Result<Result<(), String>> {
-        let Version { kind, value, .. } = version;
+        let Version { kind, value, expires_ms } = version;
         match self.values.line(&Record { key: key.into(), value }) {
-            Ok(line) => writeln!(self.out, "{}", with_part(with_type(line, kind), part)).map(Ok),
+            Ok(line) => {
+                let line = with_expiry(with_type(line, kind), expires_ms);
+                writeln!(self.out, "{}", with_part(line, part)).map(Ok)
+            }
             Err(why) => Ok(Err(why)),
         }
     }
@@ -134,79 +151,83 @@ impl<W: Write> Rows for JsonLines<W> {
     }
 }
 
-/// Writes to a temporary file and renames it when complete, so that an aborted export leaves
-/// the previous one intact.
-pub(crate) fn replace<T>(
-    host: &Host,
-    path: &Path,
-    write: impl FnOnce(&File) -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let found = host.files.kind(path);
-    if found.is_some_and(|kind| !kind.is_regular()) {
-        // Write directly to a pipe or device.
-        return write(&create(host, path)?);
-    }
-    let path = found.and_then(|_| host.files.resolve(path).ok()).unwrap_or_else(|| path.to_owned());
-    let mut part = path.clone().into_os_string();
-    part.push(".part");
-    let part = Path::new(&part);
-    let file = create(host, part)?;
-    if found.is_some() {
-        // Keep the permissions of the file that is being replaced.
-        host.files.copy_permissions(&path, part).map_err(Failure::output)?;
-    }
-    let written = write(&file).and_then(|counts| {
-        let named = file.sync().and_then(|()| host.files.rename(part, &path));
-        named.map(|()| counts).map_err(Failure::output)
-    });
-    if written.is_err() {
-        if file.size().is_ok_and(|bytes| bytes > 0) {
-            host.note(&format!("export: the partial output is in {}", part.display()));
-        } else {
-            let _ = host.files.remove(part);
-        }
-    }
-    written
-}
-
-/// What an export does not hold.
+/// The data that an export lacks although nobody asked for that.
 #[derive(Debug, Default)]
-struct Omissions {
-    /// Exported keys that have a TTL.
-    ttls: u64,
-    /// Exported keys that have siblings.
+pub(crate) struct Omissions {
+    /// Exported keys whose siblings an application relies on.
     siblings: u64,
     /// Other buckets that hold keys.
     buckets: Vec<String>,
 }
 
 impl Omissions {
-    fn warning(&self) -> Option<String> {
+    /// Fails if anything was left out.
+    pub(crate) fn verdict(&self) -> Result<(), Failure> {
         let mut parts = Vec::new();
-        for (what, keys) in [("TTLs", self.ttls), ("siblings", self.siblings)] {
-            parts.extend((keys > 0).then(|| format!("the {what} of {}", counted(keys, "key"))));
+        if self.siblings > 0 {
+            parts.push(format!("the siblings of {}", counted(self.siblings, "key")));
         }
         if !self.buckets.is_empty() {
             let names = text::printable_cut(self.buckets.join(", ").as_bytes(), 200);
-            parts.push(format!("the keys of other buckets ({names})"));
+            parts.push(format!("the keys of other buckets ({names}; --bucket chooses one)"));
         }
-        let advice = "`peerage backup create` keeps everything";
-        (!parts.is_empty()).then(|| format!("left out {}; {advice}", parts.join(", ")))
+        if parts.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "the export lacks {}. `peerage backup create` keeps everything, and `peerage export \
+             --allow-partial` accepts this.",
+            parts.join(" and ")
+        )))
+    }
+
+    /// Takes the number of keys with siblings in each bucket. A bucket that keeps only its winners
+    /// discards the others by itself, so there they are values that were overwritten.
+    fn add_siblings(
+        &mut self,
+        client: &mut Client,
+        keys: &BTreeMap<String, u64>,
+    ) -> Result<(), Failure> {
+        for bucket in bucket::listed(client)? {
+            if bucket.settings.is_some_and(|it| it.allow_mult || it.view == "siblings") {
+                self.siblings += keys.get(&bucket.name).unwrap_or(&0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the buckets with keys that the user may read, and that are not exported.
+    fn add_buckets(
+        &mut self,
+        client: &mut Client,
+        level: &ReadLevel,
+        is_exported: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Failure> {
+        let listed = bucket::listed(client)?.into_iter().map(|bucket| bucket.name);
+        let names: BTreeSet<String> = listed.chain(pages::databases()).collect();
+        // One at a time: in a pipeline they would share one timeout, which a busy node misses.
+        for name in names.into_iter().filter(|it| it != FUNCTIONS_BUCKET && !is_exported(it)) {
+            let count = level.apply(Call::read("COUNT")).text("bucket", &name);
+            let answer = retry::call_unless(client, &count, &["no_bucket", "not_permitted"])?;
+            if answer.and_then(|it| it.number("count")) > Some(0) {
+                self.buckets.push(name);
+            }
+        }
+        Ok(())
     }
 }
 
-/// The buckets besides `default` that hold keys, as far as the node can say.
-fn other_buckets(client: &mut Client) -> Vec<String> {
-    let listed = client.call(&Call::read("BUCKETS")).ok().and_then(|it| it.objects("buckets"));
-    let listed = listed.into_iter().flatten().filter_map(|bucket| bucket.text("name"));
-    let mut names: BTreeSet<String> = listed.chain(pages::databases()).collect();
-    names.remove(DEFAULT_BUCKET);
-    // One at a time: in a pipeline they would share one timeout, which a busy node misses.
-    let holds_keys = |name: &String| {
-        let answer = client.call(&Call::read("COUNT").level(Level::One).text("bucket", name));
-        answer.ok().and_then(|it| it.number("count")) > Some(0)
-    };
-    names.into_iter().filter(holds_keys).collect()
+/// The siblings that a read does not show. There are none if a merge rule has combined them.
+fn losing_siblings(Stored { shown, siblings, .. }: &Stored) -> usize {
+    let is_winner_shown = siblings.first().is_some_and(|winner| winner.value == shown.value);
+    if is_winner_shown { siblings.len() - 1 } else { 0 }
+}
+
+fn with_expiry(mut line: String, expires_ms: Option<u64>) -> String {
+    if let Some(at_ms) = expires_ms {
+        line.insert_str(line.len() - 1, &format!(",\"{EXPIRY_FIELD}\":{at_ms}"));
+    }
+    line
 }
 
 /// Adds the type of a collection to its line.
@@ -226,11 +247,6 @@ fn with_part(line: String, part: Part) -> String {
     let mut line = line.replacen(",\"value\":", &format!(",\"{PART_VALUE}\":"), 1);
     line.insert_str(line.len() - 1, &format!(",\"part\":{},\"parts\":{}", part.number, part.count));
     line
-}
-
-fn create(host: &Host, path: &Path) -> Result<File, Failure> {
-    let cannot = |error| Failure::Usage(format!("cannot create {}: {error}", path.display()));
-    host.files.open(path, Access::Write).map_err(cannot)
 }
 
 fn interrupted(count: u64, failure: Failure) -> Failure {

@@ -87,6 +87,11 @@ impl Databases {
 
 /// The reason why a key cannot be copied, with its name and its bucket.
 pub(super) fn about(key: &[u8], bucket: Option<&str>, why: &str) -> String {
+    format!("{}: {why}", located(key, bucket))
+}
+
+/// The name of a key, with its bucket unless that is the default.
+pub(super) fn located(key: &[u8], bucket: Option<&str>) -> String {
     let place = bucket.filter(|&name| name != DEFAULT_BUCKET).map(|name| format!(" in {name}"));
-    format!("{}{}: {why}", printable_cut(key, 200), place.unwrap_or_default())
+    format!("{}{}", printable_cut(key, 200), place.unwrap_or_default())
 }

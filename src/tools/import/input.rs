@@ -16,6 +16,7 @@ use super::file::gzip::{self, Gzip};
 use super::rdb::is_rdb;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, Host};
+use crate::tools::output_file::refuse_url;
 
 /// Most bytes between two valid records, before or after unpacking. It exceeds the longest line.
 const GAP_BYTES_MAX: u64 = 128 * 1024 * 1024;
@@ -146,6 +147,7 @@ impl Input {
 
 /// The bytes of a file; `-` is stdin.
 pub(super) fn open(host: &Host, file: &str) -> Result<Box<dyn Read>, Failure> {
+    refuse_url(Path::new(file))?;
     let cannot = |error| Failure::Usage(format!("cannot open {file}: {error}"));
     Ok(match file {
         "-" => host.files.piped_input(),

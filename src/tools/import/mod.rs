@@ -24,7 +24,6 @@ use std::sync::Arc;
 
 use encoding_rs::Encoding;
 use peerage_client::Call;
-use peerage_core::api::Consistency;
 use peerage_core::hash::DEFAULT_BUCKET;
 use rustls::ClientConfig;
 
@@ -35,7 +34,8 @@ use super::json_lines::{Column, Schema, missing_key};
 use super::pages;
 use super::parts::Part;
 use super::text::counted;
-use check::{Repeats, Target};
+use check::{ExistingKeys, REPEATED_KEYS_MAX, Repeats, Target};
+pub(crate) use check::{ExtraKeys, Policy};
 use databases::Databases;
 use file::{File, Opened};
 use input::Input;
@@ -66,6 +66,7 @@ pub(crate) struct Import<'a> {
     pub(crate) database: Option<u64>,
     /// The bucket of the records that name none.
     pub(crate) bucket: Option<&'a str>,
+    pub(crate) existing: Policy,
     pub(crate) level: WriteLevel,
     pub(crate) connections: u16,
 }
@@ -104,7 +105,9 @@ impl Import<'_> {
             Some(server) => Origin::Server(self.open_server(host, server)?),
             None => self.open_file(host, &mut reader)?,
         };
-        let mut pipeline = Pipeline::new(client, &self.level, usize::from(self.connections));
+        let existing = self.existing_keys(&origin);
+        let mut pipeline =
+            Pipeline::new(client, &self.level, usize::from(self.connections), existing);
         let is_redis = self.server.as_ref().is_some_and(|server| server.url.is_redis);
         let lists_keys = matches!(origin, Origin::Rdb(_)) || is_redis;
         if lists_keys {
@@ -131,17 +134,32 @@ impl Import<'_> {
             Origin::Server(_) => ("key", Vec::new()),
         };
         report(host, &tally, &summary, unit, &notes);
-        on_totals(&tally)?;
+        let shown = on_totals(&tally);
         if different > 0 {
             return Err(Failure::Failed(format!(
                 "the copy differs from its source in {}, as listed above. Stored {}. Stop the \
-                 writers of both sides and import again.",
+                 writers of both sides; --replace --delete-extra then makes the copy equal.",
                 counted(different, "key"),
                 counted(tally.stored, "key")
             )));
         }
         self.verdict(&tally, read, Some(unit).filter(|_| !lists_keys))?;
-        kept
+        shown.and(kept)
+    }
+
+    /// Stored keys are remembered only where a later record may have to replace or delete them.
+    fn existing_keys(&self, origin: &Origin<'_>) -> ExistingKeys {
+        let is_followed = self.is_followed();
+        let remembered_max = match origin {
+            Origin::Records(_) if !self.existing.replaces => REPEATED_KEYS_MAX,
+            Origin::Server(_) if is_followed => usize::MAX,
+            Origin::Records(_) | Origin::Rdb(_) | Origin::Server(_) => 0,
+        };
+        ExistingKeys::new(self.existing, remembered_max, is_followed)
+    }
+
+    fn is_followed(&self) -> bool {
+        self.server.as_ref().is_some_and(|server| server.cut_over.is_some())
     }
 
     /// Copies a server and checks the copy. Returns the number of keys that `--verify` finds wrong.
@@ -151,15 +169,23 @@ impl Import<'_> {
         client: Client,
         sink: &mut Sink<'_, '_>,
     ) -> Result<u64, Failure> {
-        let mut target = Target { client, level: self.level.to_read_first(Consistency::Quorum) };
-        let counts = server.copy(&mut target.client, sink);
+        let mut target = Target { client, level: self.level.as_read() };
+        let counts = server.copy(&mut target, sink);
         let counts = counts.map_err(|error| Failure::Failed(error.to_string()))?;
+        let buckets = server.buckets(sink);
+        if sink.settle() && self.existing.extra == ExtraKeys::Delete && !self.is_followed() {
+            target.delete_extra(&buckets, sink)?;
+        }
         if !sink.settle() {
             return Ok(0);
         }
         target.reconcile(&counts, sink)?;
         let is_verified = self.server.as_ref().is_some_and(|server| server.is_verified);
-        if is_verified { sink.verify(target, |sink| server.read_all(sink)) } else { Ok(0) }
+        if is_verified {
+            sink.verify(target, &buckets, |sink| server.read_all(sink))
+        } else {
+            Ok(0)
+        }
     }
 
     fn open_server(&self, host: &Host, server: &SourceServer) -> Result<Box<dyn Remote>, Failure> {
@@ -224,7 +250,7 @@ impl Import<'_> {
         has_columns: bool,
     ) -> Result<(), Failure> {
         let (mut count, mut ttls, mut buckets) = (0, 0, 0);
-        let mut repeats = Repeats::default();
+        let (mut repeats, mut is_expired, mut expired) = (Repeats::default(), false, 0);
         while !sink.is_stopped() {
             let Some(Entry { number, line }) = opened.next().map_err(Failure::Failed)? else {
                 break;
@@ -235,7 +261,17 @@ impl Import<'_> {
                 sink.progress.reach(0, meter.position());
             }
             count += 1;
-            if number >= self.from_line {
+            if let Ok(line) = &line
+                && line.part.is_none_or(Part::is_first)
+            {
+                // The first part decides for all, which may be read after the expiry.
+                is_expired =
+                    line.expires_at_ms.is_some_and(|ms| ms <= sink.progress.clock.unix_ms());
+                expired += u64::from(is_expired);
+            }
+            if number < self.from_line {
+                line.into_iter().for_each(|line| sink.skip(line));
+            } else if !is_expired || line.is_err() {
                 ttls += u64::from(line.as_ref().is_ok_and(|it| it.ttl.is_some()));
                 buckets += u64::from(line.as_ref().is_ok_and(|it| it.bucket.is_some()));
                 if has_columns
@@ -250,6 +286,8 @@ impl Import<'_> {
         for source in opened.source.libraries().iter().filter(|_| !sink.is_stopped()) {
             sink.put_library(source);
         }
+        let note = format!("skipped {} whose TTL has run out", counted(expired, "record"));
+        opened.notes.extend((expired > 0).then_some(note));
         opened.notes.extend(repeats.notes(opened.source.unit()));
         for (count, name, column, effect) in [
             (ttls, "ttl", self.options.schema.ttl, "will expire as the column ttl says"),
@@ -288,10 +326,16 @@ impl Import<'_> {
         let lacks_keys = tally.failures.values().all(|it| it.ends_with(&missing_key("key")));
         match unit {
             _ if tally.failed == 0 => Ok(()),
-            Some(unit) if tally.stored == 0 && lacks_keys => Err(Failure::Failed(format!(
-                "no {unit} has a key, so nothing was stored. Name the field that holds the key \
-                     with --key-column."
+            _ if tally.failed == tally.kept => Err(Failure::Failed(format!(
+                "did not change {}, as listed above; everything else was stored.",
+                counted(tally.kept, "existing key")
             ))),
+            Some(unit) if tally.stored + tally.kept == 0 && lacks_keys => {
+                Err(Failure::Failed(format!(
+                    "no {unit} has a key, so nothing was stored. Name the field that holds the key \
+                     with --key-column."
+                )))
+            }
             Some(unit) => Err(Failure::Failed(format!(
                 "{} failed; all other {unit}s were stored. Fix the failed {unit}s and import them \
                  again.",
@@ -315,9 +359,9 @@ fn report(host: &Host, tally: &Tally, summary: &str, unit: &str, notes: &[String
         host.note(&format!("  {unit} {number}: {why}"));
     }
     if tally.failures.len() > FAILURES_SHOWN {
-        host.note(&format!("  and {} more", tally.failed - FAILURES_SHOWN as u64));
+        host.note(&format!("  and {} more", tally.failed - tally.kept - FAILURES_SHOWN as u64));
     }
-    for note in notes {
+    for note in notes.iter().chain(&tally.kept_keys) {
         host.note(&format!("import: {note}"));
     }
 }

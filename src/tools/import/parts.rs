@@ -13,7 +13,9 @@
 //! In a table, the column `peerage_part` has a text such as `1 of 3` instead.
 
 use peerage_client::Call;
+use peerage_core::api::collection::Kind;
 
+use super::check::{Contents, Current};
 use crate::tools::client::Client;
 use crate::tools::failure::Failure;
 use crate::tools::json_lines::Line;
@@ -22,11 +24,30 @@ use crate::tools::parts::{Limits, Part, Upload};
 /// A collection of which more parts must follow.
 #[derive(Debug)]
 pub(super) struct Unfinished {
-    upload: Upload,
+    destination: Destination,
+    /// Those of its parts so far.
+    contents: Contents,
     /// The number of its first line.
     pub(super) first_line: u64,
     /// The bucket, key and type that the next line must have, and its part.
     expected: (Option<String>, Vec<u8>, Option<&'static str>, Option<Part>),
+}
+
+/// Where the parts of a collection go.
+#[derive(Debug)]
+enum Destination {
+    Upload(Box<Upload>),
+    /// The key must not be replaced, so the parts are only compared with what it holds.
+    Comparison(Current),
+}
+
+/// The state of a collection after one of its lines.
+pub(super) enum Outcome {
+    Unfinished(Unfinished),
+    /// It has its contents if they came in several lines.
+    Stored(Option<Contents>),
+    /// Nothing was written.
+    Collected(Contents, Current),
 }
 
 impl Unfinished {
@@ -42,31 +63,47 @@ impl Unfinished {
     }
 }
 
-/// Sends the line with this number, which begins a collection or continues `before`. Returns the
-/// collection unless it is stored now. `address` adds the bucket, the level and the TTL.
+/// Sends the line with this number, which begins a collection or continues `before`. `protected` is
+/// what the key holds, if that must stay. `address` adds the bucket, the level and the TTL.
 pub(super) fn send(
     client: &mut Client,
     before: Option<Unfinished>,
+    protected: Option<Current>,
     (number, line): (u64, &Line),
     address: &dyn Fn(Call) -> Call,
-) -> Result<Option<Unfinished>, Failure> {
+) -> Result<Outcome, Failure> {
     let (part, key) = (line.part.unwrap_or(Part::ONLY), &line.record.key);
-    let (mut upload, first_line) = match before {
-        Some(before) => (before.upload, before.first_line),
-        None if part.is_first() => {
-            let kind = line.kind.unwrap_or_default();
-            let limits = Limits::of(client)?;
-            (Upload::new(&client.host, (line.bucket.as_deref(), key), kind, &limits)?, number)
-        }
-        None => {
+    let kind = line.kind.unwrap_or_default();
+    let (mut destination, mut contents, first_line) = match (before, protected) {
+        (Some(before), _) => (before.destination, before.contents, before.first_line),
+        (None, _) if !part.is_first() => {
             let text = format!("part {} does not follow a stored part of its key", part.number);
             return Err(Failure::Failed(text));
         }
+        (None, Some(current)) => (Destination::Comparison(current), Contents::default(), number),
+        (None, None) => {
+            let limits = Limits::of(client)?;
+            let upload = Upload::new(&client.host, (line.bucket.as_deref(), key), kind, &limits)?;
+            (Destination::Upload(Box::new(upload)), Contents::default(), number)
+        }
     };
-    upload.write(client, &line.record.value, address)?;
-    if part.next().is_none() {
-        return upload.finish(client, address).map(|_| None);
+    if let Destination::Upload(upload) = &mut destination {
+        upload.write(client, &line.record.value, address)?;
     }
-    let expected = (line.bucket.clone(), key.clone(), line.kind, part.next());
-    Ok(Some(Unfinished { upload, first_line, expected }))
+    if part != Part::ONLY {
+        let added =
+            contents.add_part(Kind::from_name(kind).unwrap_or(Kind::String), &line.record.value);
+        added.map_err(|why| Failure::Failed(format!("the value is no {kind}: {why}")))?;
+    }
+    if part.next().is_some() {
+        let expected = (line.bucket.clone(), key.clone(), line.kind, part.next());
+        return Ok(Outcome::Unfinished(Unfinished { destination, contents, first_line, expected }));
+    }
+    match destination {
+        Destination::Upload(upload) => {
+            upload.finish(client, address)?;
+            Ok(Outcome::Stored((part != Part::ONLY).then_some(contents)))
+        }
+        Destination::Comparison(current) => Ok(Outcome::Collected(contents, current)),
+    }
 }

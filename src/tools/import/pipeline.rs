@@ -3,6 +3,7 @@
 //! Each key maps to one lane, and a lane sends one chunk at a time, so the writes of a key stay in
 //! order even when some are retried. Writes are blind (they carry no causal context), so resending
 //! one is harmless. Small collections from Redis, whose keys are distinct, go by [`Groups`].
+//! A lane first reads the keys of its chunk, and lets [`ExistingKeys`] decide which it may write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -14,13 +15,15 @@ use peerage_client::{Answer, Call, Error};
 use peerage_core::api::collection::{self, KindExt};
 use peerage_core::hash;
 
+use super::check::{Action, Contents, Current, ExistingKeys, key_of};
 use super::databases::about;
 use super::groups::{Groups, Label};
-use super::parts::{self, Unfinished};
+use super::parts::{self, Outcome, Unfinished};
 use crate::tools::client::{Client, WriteLevel};
 use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
 use crate::tools::json_lines::Line;
+use crate::tools::parts::Part;
 
 /// Pipeline depth: the maximum number of writes per chunk.
 const CHUNK_RECORDS_MAX: usize = 256;
@@ -48,11 +51,14 @@ const LISTED_KEPT: usize = 10_000;
 /// Totals of an import.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Writes that were acknowledged.
+    /// Records that were written, or that the cluster had already.
     pub(crate) stored: u64,
     /// Lines that were refused or could not be parsed.
     pub(crate) failed: u64,
-    /// Writes that were resent.
+    /// Those of the failures that are existing keys, and the lines that name them.
+    pub(crate) kept: u64,
+    pub(crate) kept_keys: Vec<String>,
+    /// Requests that were resent.
     pub(crate) retried: u64,
     /// The first failed lines, by line number, with the reason.
     pub(crate) failures: BTreeMap<u64, String>,
@@ -86,6 +92,7 @@ pub(crate) struct Pipeline<'a> {
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<State>,
+    existing: ExistingKeys,
     /// Notified when the import aborts, and when no chunk is left.
     changed: Condvar,
     /// Whether each failure is reported at once with its key, and not kept by its line.
@@ -124,9 +131,9 @@ pub(crate) struct Feed<'a> {
     group_lane: usize,
 }
 
-/// Outcome of one attempt to write a record.
+/// Outcome of one attempt to read or write a key.
 enum Verdict {
-    Stored,
+    Done(Answer),
     Failed(String),
     Again {
         why: String,
@@ -139,8 +146,13 @@ enum Verdict {
 
 impl<'a> Pipeline<'a> {
     /// A pipeline of `lanes` connections with the settings of `client`.
-    pub(crate) fn new(client: &'a Client, level: &'a WriteLevel, lanes: usize) -> Self {
-        Self { client, level, lanes, shared: Shared::default() }
+    pub(super) fn new(
+        client: &'a Client,
+        level: &'a WriteLevel,
+        lanes: usize,
+        existing: ExistingKeys,
+    ) -> Self {
+        Self { client, level, lanes, shared: Shared { existing, ..Shared::default() } }
     }
 
     /// Declares the keys distinct and their order free. Failures are reported at once, by key.
@@ -182,7 +194,9 @@ impl<'a> Pipeline<'a> {
 
     /// The final totals.
     pub(crate) fn into_tally(self) -> Tally {
-        self.shared.state.into_inner().expect("no lane panics").tally
+        let Shared { state, existing, .. } = self.shared;
+        let (tally, kept) = (state.into_inner().expect("no lane panics").tally, existing.refused());
+        Tally { failed: tally.failed + kept, kept, kept_keys: existing.report(), ..tally }
     }
 }
 
@@ -280,6 +294,10 @@ impl Feed<'_> {
         self.lanes[self.group_lane].send(chunk).is_ok() && !self.shared.is_stopped()
     }
 
+    pub(super) fn existing(&self) -> &ExistingKeys {
+        &self.shared.existing
+    }
+
     /// The number of failures so far.
     pub(crate) fn failed(&self) -> u64 {
         self.shared.lock().tally.failed
@@ -332,9 +350,9 @@ impl Lane<'_> {
             if let Some(broken) = unfinished.take_if(|it| !it.is_continued_by(&first.write)) {
                 self.shared.fail(self.progress, broken.first_line, broken.why());
             }
-            if first.write.part.is_some() {
-                unfinished = self.send_part(unfinished, first);
-            } else if !self.finish(chunk) {
+            if first.write.part.is_some_and(|part| part != Part::ONLY) {
+                unfinished = self.send_one_of_several_parts(unfinished, first);
+            } else if !self.send_chunk(chunk) {
                 break;
             }
             // An import resumes at the first part of an unfinished collection.
@@ -352,15 +370,111 @@ impl Lane<'_> {
         self.shared.lock().tally.seen.extend(self.client.session().map(String::from));
     }
 
+    /// Writes those records of a chunk that may be written. Returns `false` after an abort.
+    fn send_chunk(&mut self, chunk: Vec<Item>) -> bool {
+        let Some(found) = self.read_keys(&chunk) else { return false };
+        let existing = &self.shared.existing;
+        let (mut writes, mut written_keys) = (Vec::new(), BTreeSet::new());
+        for (item, current) in chunk.into_iter().zip(found) {
+            let action = match current {
+                Err(why) => {
+                    self.fail(&item, why);
+                    continue;
+                }
+                Ok(Some(current)) if !written_keys.contains(&key_of(&item.write)) => {
+                    existing.decide(&item.write, None, current, self.progress)
+                }
+                Ok(_) => Action::Write,
+            };
+            match action {
+                Action::Write => {
+                    written_keys.insert(key_of(&item.write));
+                    writes.push(item);
+                }
+                Action::Skip => self.count_stored(&item.write, None),
+                Action::Refuse => existing.note_refused(&item.write, self.progress),
+            }
+        }
+        if let [item] = &writes[..]
+            && item.write.part.is_some()
+        {
+            self.send_part(None, None, item);
+            return true;
+        }
+        self.retry(writes, Self::round).map_err(|left| self.shared.leave(&left)).is_ok()
+    }
+
+    /// What the key of each record holds, if it is protected; `None` after an abort.
+    fn read_keys(&mut self, items: &[Item]) -> Option<Vec<Result<Option<Current>, String>>> {
+        let (level, existing) = (self.level.as_read(), &self.shared.existing);
+        let address = |call, index: usize| level.apply(in_bucket(call, &items[index].write));
+        let key = |index: usize| &items[index].write.record.key[..];
+        let mut found = vec![Ok(None); items.len()];
+        let round = |lane: &mut Self, indexes: Vec<usize>| {
+            let get =
+                |&index: &usize| address(Call::get(key(index)).json("summarize", "true"), index);
+            let outcomes = lane.client.pipeline(&indexes.iter().map(get).collect::<Vec<_>>());
+            let (mut again, mut last, mut longest_ms) = (Vec::new(), None, 0);
+            for (index, outcome) in indexes.into_iter().zip(outcomes) {
+                match judge(outcome) {
+                    Verdict::Done(answer) => {
+                        let address = |call| address(call, index);
+                        let current =
+                            Current::read(&mut lane.client, key(index), &answer, &address);
+                        found[index] = current.map_err(|why| why.to_string());
+                    }
+                    Verdict::Failed(why) => found[index] = Err(why),
+                    Verdict::Stop(why) => {
+                        lane.shared.stop(why.clone());
+                        last = Some(why);
+                        again.push(index);
+                    }
+                    Verdict::Again { why, after_ms, .. } => {
+                        last = Some(why);
+                        longest_ms = longest_ms.max(after_ms);
+                        again.push(index);
+                    }
+                }
+            }
+            (again, last, longest_ms)
+        };
+        let protected = (0..items.len()).filter(|&index| existing.protects(&items[index].write));
+        self.retry(protected.collect(), round).ok()?;
+        Some(found)
+    }
+
+    /// Reads the key before the first part. Returns the collection if more must follow.
+    fn send_one_of_several_parts(
+        &mut self,
+        before: Option<Unfinished>,
+        item: &Item,
+    ) -> Option<Unfinished> {
+        let mut protected = None;
+        if item.write.part.is_some_and(Part::is_first) {
+            let found = self.read_keys(std::slice::from_ref(item))?.remove(0);
+            let current = found.map_err(|why| self.fail(item, why)).ok()?;
+            protected = current.filter(|&it| !self.shared.existing.is_own(&item.write, it));
+        }
+        self.send_part(before, protected, item)
+    }
+
     /// Sends a part, and returns its collection if more must follow.
-    fn send_part(&mut self, before: Option<Unfinished>, item: &Item) -> Option<Unfinished> {
-        let address =
-            |call| self.level.apply(addressed(call, &item.write, self.progress.elapsed()));
-        match parts::send(&mut self.client, before, (item.line, &item.write), &address) {
-            Ok(Some(unfinished)) => return Some(unfinished),
-            Ok(None) => {
-                self.shared.lock().tally.stored += 1;
-                self.progress.advance(1, 0);
+    fn send_part(
+        &mut self,
+        before: Option<Unfinished>,
+        protected: Option<Current>,
+        item: &Item,
+    ) -> Option<Unfinished> {
+        let (line, existing) = (&item.write, &self.shared.existing);
+        let address = |call| self.level.apply(addressed(call, line, self.progress.elapsed()));
+        match parts::send(&mut self.client, before, protected, (item.line, line), &address) {
+            Ok(Outcome::Unfinished(unfinished)) => return Some(unfinished),
+            Ok(Outcome::Stored(contents)) => self.count_stored(line, contents.as_ref()),
+            Ok(Outcome::Collected(contents, current)) => {
+                match existing.decide(line, Some(&contents), current, self.progress) {
+                    Action::Write | Action::Skip => self.count_stored(line, Some(&contents)),
+                    Action::Refuse => existing.note_refused(line, self.progress),
+                }
             }
             Err(Failure::Unknown(why)) => {
                 self.shared.stop(why);
@@ -371,6 +485,12 @@ impl Lane<'_> {
         None
     }
 
+    fn count_stored(&self, line: &Line, parts: Option<&Contents>) {
+        self.shared.existing.note_stored(line, parts);
+        self.shared.lock().tally.stored += 1;
+        self.progress.advance(1, 0);
+    }
+
     fn fail(&self, item: &Item, mut why: String) {
         if self.shared.lists_keys {
             why = about(&item.write.record.key, item.write.bucket.as_deref(), &why);
@@ -378,12 +498,16 @@ impl Lane<'_> {
         self.shared.fail(self.progress, item.line, why);
     }
 
-    /// Retries a chunk until every record has an outcome. Returns `false` after an abort.
-    fn finish(&mut self, mut left: Vec<Item>) -> bool {
+    /// Repeats `round` until every request has an outcome. After an abort, returns those without.
+    fn retry<T>(
+        &mut self,
+        mut left: Vec<T>,
+        mut round: impl FnMut(&mut Self, Vec<T>) -> (Vec<T>, Option<String>, u64),
+    ) -> Result<(), Vec<T>> {
         let mut idle_rounds = 0;
         while !left.is_empty() {
             let before = left.len();
-            let (again, last, after_ms) = self.round(left);
+            let (again, last, after_ms) = round(self, left);
             left = again;
             let Some(why) = last else { continue };
             idle_rounds = if left.len() < before { 0 } else { idle_rounds + 1 };
@@ -397,12 +521,11 @@ impl Lane<'_> {
             let doubled = BACK_OFF_MS << idle_rounds.min(10);
             self.back_off(doubled.max(after_ms).min(BACK_OFF_MS_MAX));
             if self.shared.is_stopped() {
-                self.shared.leave(&left);
-                return false;
+                return Err(left);
             }
             self.shared.lock().tally.retried += left.len() as u64;
         }
-        true
+        Ok(())
     }
 
     /// Waits between rounds, in steps, so that it notices if the import aborts.
@@ -425,9 +548,12 @@ impl Lane<'_> {
         let (mut last, mut longest_ms, mut stored) = (None, 0, 0);
         for (mut item, verdict) in items.into_iter().zip(verdicts) {
             match verdict {
-                Verdict::Stored if !keys_again.contains(&item.write.record.key) => stored += 1,
+                Verdict::Done(_) if !keys_again.contains(&item.write.record.key) => {
+                    self.shared.existing.note_stored(&item.write, None);
+                    stored += 1;
+                }
                 Verdict::Failed(why) => self.fail(&item, why),
-                Verdict::Stored => again.push(item),
+                Verdict::Done(_) => again.push(item),
                 Verdict::Stop(why) => {
                     self.shared.stop(why.clone());
                     last = Some(why);
@@ -468,14 +594,20 @@ fn write(line: &Line) -> Call {
 
 /// Adds the bucket of a line, and its expiry at the time `now` of the import.
 fn addressed(call: Call, line: &Line, now: Duration) -> Call {
-    let waited = line.ttl_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
-    let call = call.ttl(line.ttl.map(|ttl| ttl.saturating_sub(waited)));
+    let call = call.ttl(line.ttl_left(now));
     let call = line.expires_at_ms.iter().fold(call, |call, &ms| call.number("expires_at_ms", ms));
+    in_bucket(call, line)
+}
+
+fn in_bucket(call: Call, line: &Line) -> Call {
     line.bucket.iter().fold(call, |call, name| call.text("bucket", name))
 }
 
 fn judge(outcome: Result<Answer, Error>) -> Verdict {
-    let Err(error) = outcome else { return Verdict::Stored };
+    let error = match outcome {
+        Ok(answer) => return Verdict::Done(answer),
+        Err(error) => error,
+    };
     match error.code() {
         None
         | Some(
@@ -501,6 +633,7 @@ mod tests {
 
     use super::*;
     use crate::cli::host::Sockets;
+    use crate::tools::import::Policy;
     use crate::tools::json_lines::Record;
     use crate::tools::tests::test_host;
 
@@ -540,7 +673,8 @@ mod tests {
     fn run(addrs: &[String], lanes: usize, records: &[(&str, &str)]) -> Tally {
         let client = Sockets::new(addrs, None).unwrap().into_client();
         let level = WriteLevel::default();
-        let pipeline = Pipeline::new(&client, &level, lanes);
+        let policy = Policy { replaces: true, ..Policy::default() };
+        let pipeline = Pipeline::new(&client, &level, lanes, ExistingKeys::new(policy, 0, false));
         let progress = test_host().progress("import", None);
         let give = |feed: &mut Feed<'_>| {
             for (line, (key, value)) in (1..).zip(records) {

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 
 use peerage_client::Call;
+use peerage_core::api::FUNCTIONS_BUCKET;
 use peerage_core::hash::DEFAULT_BUCKET;
+use peerage_core::redis::rdb::{LIBRARIES_KEY, replaces_library};
 
-use super::check::{Ledger, Target, Verifier};
+use super::check::{ExistingKeys, Ledger, Target, Verifier};
 use super::pipeline::Feed;
 use crate::tools::client::Client;
 use crate::tools::failure::Failure;
@@ -64,7 +66,9 @@ impl<'a, 'f> Sink<'a, 'f> {
     pub(super) fn put(&mut self, line: Result<Line, String>) {
         if let Ok(line) = &line {
             let bucket = self.bucket(line.bucket.as_deref());
-            if line.is_deletion || self.is_verifying() {
+            if self.is_verifying() {
+                self.ledger.add_left_out(bucket, &line.record.key);
+            } else if line.is_deletion {
                 self.ledger.remove(bucket, &line.record.key);
             } else {
                 self.ledger.add(bucket, &line.record.key, line.expiry());
@@ -93,16 +97,39 @@ impl<'a, 'f> Sink<'a, 'f> {
         }
     }
 
-    /// Stores a library of Redis functions, in place of any with the same name.
+    /// Takes a record before `--from-line`, which an earlier run has stored.
+    pub(super) fn skip(&self, line: Line) {
+        if line.part.is_none() {
+            let bucket = line.bucket.or_else(|| self.bucket.map(String::from));
+            self.existing().note_stored(&Line { bucket, ..line }, None);
+        }
+    }
+
+    /// Stores a library of Redis functions.
     pub(super) fn put_library(&self, source: &[u8]) {
         let title = source.split(|&byte| byte == b'\n').next().unwrap_or_default();
         let library = format!("a library of functions ({})", printable_cut(title, 60));
-        let call = Call::write("FUNCTION_LOAD").bytes(&[("value", source)]);
-        let client = self.client.fork_with_timeout(LIBRARY_TIMEOUT_MS);
-        match client.and_then(|mut client| client.call(&call)) {
-            Ok(_) => self.say(&format!("stored {library}")),
+        match self.load_library(source) {
+            Ok(()) => self.say(&format!("stored {library}")),
             Err(why) => self.feed.fail(self.number, format!("{library}: {why}")),
         }
+    }
+
+    fn load_library(&self, source: &[u8]) -> Result<(), Failure> {
+        let mut client = self.client.fork_with_timeout(LIBRARY_TIMEOUT_MS)?;
+        if !self.existing().policy.replaces {
+            let stored = client.call(&Call::get(LIBRARIES_KEY).text("bucket", FUNCTIONS_BUCKET))?;
+            let stored = stored.bytes("value").map_err(Failure::unreadable)?.unwrap_or_default();
+            if replaces_library(&stored, source) {
+                let text = "the cluster has another library of this name; --replace replaces it";
+                return Err(Failure::Failed(String::from(text)));
+            }
+        }
+        client.call(&Call::write("FUNCTION_LOAD").bytes(&[("value", source)])).map(drop)
+    }
+
+    pub(super) fn existing(&self) -> &ExistingKeys {
+        self.feed.existing()
     }
 
     /// Waits until every record has an outcome. Returns `false` if the import has stopped.
@@ -116,15 +143,17 @@ impl<'a, 'f> Sink<'a, 'f> {
         self.is_stopped
     }
 
-    /// Compares the records that `read` gives with the cluster. Returns the number that differ.
+    /// Compares the records that `read` gives with these buckets. Returns the number that differ.
     pub(super) fn verify(
         &mut self,
         target: Target,
+        buckets: &BTreeSet<String>,
         read: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> Result<u64, Failure> {
         self.verifier = Some(Verifier::new(target, self.progress));
         read(self).map_err(|why| Failure::Failed(format!("cannot verify the copy: {why}")))?;
-        self.verifier.take().expect("it was set above").finish(&self.ledger)
+        let verifier = self.verifier.take().expect("it was set above");
+        verifier.finish(buckets, &self.ledger, self.existing().policy.extra)
     }
 
     pub(super) fn is_verifying(&self) -> bool {

@@ -16,7 +16,7 @@ use super::client::{Client, ReadLevel, WriteLevel};
 use super::export::{Export, JsonLines};
 use super::failure::Failure;
 use super::host::Host;
-use super::import::{Import, Options};
+use super::import::{Import, Options, Policy};
 use super::json_lines::Values;
 use super::restore::{Restore, Selection};
 use disk::Disk;
@@ -48,6 +48,7 @@ fn import(client: &mut Client, disk: &Disk, text: &str) -> Result<(), Failure> {
         server: None,
         database: None,
         bucket: None,
+        existing: Policy { replaces: true, ..Policy::default() },
         level: WriteLevel::default(),
         connections: 1,
     };
@@ -74,7 +75,7 @@ fn restore(client: &mut Client) {
 }
 
 fn export(client: &mut Client) -> String {
-    let export = Export { level: ReadLevel::default(), filter: &Ok, has_bucket: true };
+    let export = Export { level: ReadLevel::default(), filter: &Ok, bucket: Some("default") };
     let (mut out, progress) = (Vec::new(), client.host.progress("export", None));
     export.write(client, JsonLines { out: &mut out, values: Values::Text }, &progress).unwrap();
     String::from_utf8(out).unwrap()

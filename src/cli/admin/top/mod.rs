@@ -46,7 +46,7 @@ Examples:
 
 Hot keys and clients are estimated from samples of the last 10 to 20 seconds, which every member is
 asked for. It needs the admin role.
-Exit codes: 1 a member did not answer or the scan failed; what was found is still shown.")]
+Exit codes: 1 a member did not answer or the scan did not end; what was found is still shown.")]
 pub(crate) struct Top {
     /// Show only this list
     list: Option<List>,
@@ -94,10 +94,10 @@ impl Top {
             match scan.run(&mut client, time) {
                 Err(failure) if rankings.is_empty() && scan.keys == 0 => return Err(failure),
                 Err(failure) => problems.push(format!("the scan failed: {failure}")),
-                Ok(()) if !scan.is_complete() => eprintln!(
-                    "note: the scan stopped after {}; `peerage top largest` reads all keys",
+                Ok(()) if !scan.is_complete() => problems.push(format!(
+                    "the scan stopped after {}; `peerage top largest` reads all keys",
                     counted(scan.keys, "key")
-                ),
+                )),
                 Ok(()) => {}
             }
             rankings.push(scan.into_ranking());

@@ -94,6 +94,12 @@ impl Libraries {
         })
     }
 
+    /// Whether another source has the name of this library.
+    pub(crate) fn has_other_version(&self, source: &[u8]) -> bool {
+        function::library_name(source)
+            .is_ok_and(|name| self.0.iter().any(|it| it.name == name && it.source() != source))
+    }
+
     pub(super) fn contains(&self, source: &[u8]) -> bool {
         self.0.iter().any(|library| library.source() == source)
     }

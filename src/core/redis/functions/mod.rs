@@ -17,7 +17,14 @@ pub(crate) use libraries::Libraries;
 use libraries::Library;
 
 /// The key that holds the libraries.
-pub(crate) const KEY: Bytes = Bytes::from_static(b"libraries");
+pub(crate) const KEY: Bytes = Bytes::from_static(LIBRARIES_KEY);
+/// The same, for programs that read it like any other key.
+pub const LIBRARIES_KEY: &[u8] = b"libraries";
+
+/// Whether loading `source` would replace a different library, given the value of that key.
+pub fn replaces_library(stored: &[u8], source: &[u8]) -> bool {
+    Libraries::decode(stored).is_ok_and(|libraries| libraries.has_other_version(source))
+}
 /// The subcommand by which a shard reads the stored value, unless that still has the given version.
 /// The command table lacks it, so no client can send it.
 pub(crate) const FETCH: &[u8] = b"(fetch)";

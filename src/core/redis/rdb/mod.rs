@@ -19,6 +19,7 @@ mod text;
 mod value;
 pub(crate) mod writer;
 
+pub use super::functions::{LIBRARIES_KEY, replaces_library};
 pub use reader::{Reader, corrupt};
 pub use stream::lost_of_stream;
 pub use template::Templates;

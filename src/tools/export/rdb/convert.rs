@@ -1,5 +1,6 @@
 //! Turns a backup into an RDB file. A collection in parts waits in a temporary file for its last.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -10,6 +11,7 @@ use peerage_core::redis::rdb::{FileWriter, ValueWriter};
 use super::{RdbExport, database};
 use crate::tools::backup::job::Written;
 use crate::tools::backup::verify::{Block, Reader};
+use crate::tools::export::{Omissions, losing_siblings};
 use crate::tools::failure::Failure;
 use crate::tools::host::File;
 use crate::tools::pages::Stored;
@@ -30,6 +32,9 @@ pub(crate) struct Counts {
     pub(crate) keys: u64,
     /// Those of them that have lost siblings.
     pub(crate) with_siblings: u64,
+    /// The same for each bucket.
+    pub(super) siblings_by_bucket: BTreeMap<String, u64>,
+    pub(crate) omissions: Omissions,
     /// The libraries of functions that Redis could not load in any form.
     pub(crate) libraries_left_out: usize,
 }
@@ -130,17 +135,17 @@ impl<'a, W: Write> Converter<'a, W> {
         Ok(())
     }
 
-    fn count_siblings(&mut self, bucket: &str, Stored { key, shown, siblings }: &Stored) {
-        let large = &self.written.without_siblings;
+    fn count_siblings(&mut self, bucket: &str, record: &Stored) {
+        let (large, key) = (&self.written.without_siblings, &record.key);
         let lost = if !large.is_empty() && large.contains(&(bucket.to_owned(), key.clone())) {
             String::from("the siblings")
-        } else if siblings.first().is_some_and(|winner| winner.value == shown.value) {
-            counted(siblings.len() - 1, "sibling")
+        } else if let count @ 1.. = losing_siblings(record) {
+            counted(count, "sibling")
         } else {
-            // There are none, or a merge rule has made one value of them.
             return;
         };
         self.counts.with_siblings += 1;
+        *self.counts.siblings_by_bucket.entry(bucket.to_owned()).or_default() += 1;
         self.export.warn_of_siblings(self.counts.with_siblings, &lost, bucket, key);
     }
 }

@@ -6,14 +6,14 @@
 mod convert;
 
 use std::io::{self, BufWriter, Seek, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use peerage_client::Call;
 use peerage_core::api::FUNCTIONS_BUCKET;
 use peerage_core::hash::DEFAULT_BUCKET;
 
-use crate::tools::backup::job::{Job, Written};
-use crate::tools::backup::{bucket, create};
+use super::Omissions;
+use crate::tools::backup::job::Job;
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
@@ -45,30 +45,12 @@ pub(crate) struct RdbExport<'a> {
 }
 
 impl RdbExport<'_> {
-    /// Replaces the file only when the new one is complete.
-    pub(crate) fn write_file(&self, client: &mut Client, path: &Path) -> Result<Counts, Failure> {
-        let mut counts = Counts::default();
-        create::replace(&self.host, path, |mut file| self.write(client, &mut file, &mut counts))?;
-        Ok(counts)
-    }
-
-    pub(crate) fn write_stream(
+    pub(crate) fn write(
         &self,
         client: &mut Client,
         out: &mut dyn Write,
     ) -> Result<Counts, Failure> {
-        let mut counts = Counts::default();
-        self.write(client, out, &mut counts)?;
-        Ok(counts)
-    }
-
-    fn write(
-        &self,
-        client: &mut Client,
-        out: &mut dyn Write,
-        counts: &mut Counts,
-    ) -> Result<Written, Failure> {
-        self.check_buckets(client)?;
+        let mut omissions = self.check_buckets(client)?;
         let job = Job {
             command: "export",
             level: self.level.clone(),
@@ -91,36 +73,26 @@ impl RdbExport<'_> {
         }
         backup.rewind().map_err(|why| self.no_room(&why))?;
         let out = BufWriter::with_capacity(BUFFER_BYTES, out);
-        *counts = Converter::new(self, &written, out)?.run(&backup)?;
+        let counts = Converter::new(self, &written, out)?.run(&backup)?;
         if counts.with_siblings > 0 {
             let keys = counted(counts.with_siblings, "key");
             (self.warn)(&format!("left out the siblings of {keys}; each has what a read shows"));
+            omissions.add_siblings(client, &counts.siblings_by_bucket)?;
         }
-        Ok(written)
+        Ok(Counts { omissions, ..counts })
     }
 
-    /// Fails if the chosen bucket does not exist, or names those that have no place in the file.
-    fn check_buckets(&self, client: &mut Client) -> Result<(), Failure> {
-        let count = |client: &mut Client, name: &str| {
-            let call = self.level.apply(Call::read("COUNT")).text("bucket", name);
-            client.call(&call).map(|answer| answer.number("count").unwrap_or(0))
-        };
+    /// Fails if the chosen bucket does not exist, or finds those that have no place in the file.
+    fn check_buckets(&self, client: &mut Client) -> Result<Omissions, Failure> {
+        let mut omissions = Omissions::default();
         if let Some(name) = self.bucket {
-            return count(client, name).map(drop);
+            client.call(&self.level.apply(Call::read("COUNT")).text("bucket", name))?;
+        } else {
+            // This fails at once if no node answers, where the next request would be retried.
+            client.call(&Call::read("STATUS"))?;
+            omissions.add_buckets(client, &self.level, &|name| database(name).is_some())?;
         }
-        // This fails at once if no node answers, where the next request would be retried.
-        client.call(&Call::read("STATUS"))?;
-        for bucket in bucket::listed(client)? {
-            let name = bucket.name.as_str();
-            let is_included = name == FUNCTIONS_BUCKET || database(name).is_some();
-            if !is_included && !matches!(count(client, name), Ok(0)) {
-                (self.warn)(&format!(
-                    "left out the bucket {name}, which is no Redis database; `peerage export --rdb \
-                     --bucket {name}` writes it"
-                ));
-            }
-        }
-        Ok(())
+        Ok(omissions)
     }
 
     /// Names the `number`th key that loses siblings.

@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
 use bytes::Bytes;
+use peerage_client::{Answer, Call};
 use peerage_core::api::collection::{Kind, Score};
 use serde::Deserialize;
 use serde_json::from_slice;
 
 use super::fingerprint;
+use crate::tools::client::Client;
+use crate::tools::failure::Failure;
+use crate::tools::parts;
 
 /// The fingerprints of the elements of a value.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, Hash, PartialEq, Eq)]
 pub(in crate::tools::import) struct Contents {
     elements: BTreeSet<u64>,
     /// The last id of a stream, as its last part has it.
@@ -57,7 +61,36 @@ impl Contents {
         contents.add_part(kind, text).map(|()| contents)
     }
 
-    pub(super) fn add_part(&mut self, kind: Kind, text: &[u8]) -> serde_json::Result<()> {
+    /// Reads a key of the cluster, given the answer to a GET with `summarize`; `None` if it is
+    /// absent. `address` adds the bucket and the level to further requests.
+    pub(super) fn read(
+        client: &mut Client,
+        key: &[u8],
+        answer: &Answer,
+        address: &dyn Fn(Call) -> Call,
+    ) -> Result<Option<Self>, Failure> {
+        let kind = answer.text("type").as_deref().and_then(Kind::from_name).unwrap_or(Kind::String);
+        let mut contents = Self::default();
+        let mut add = |text: &[u8]| {
+            contents.add_part(kind, text).map_err(|why| Failure::unreadable(why.to_string()))
+        };
+        if answer.number("bytes").is_some() {
+            let Some(parts) = parts::download(client, key, address)? else { return Ok(None) };
+            parts.each(|_, part| add(&part.value))?;
+        } else {
+            let Some(value) = answer.bytes("value").map_err(Failure::unreadable)? else {
+                return Ok(None);
+            };
+            add(&value)?;
+        }
+        Ok(Some(contents))
+    }
+
+    pub(in crate::tools::import) fn add_part(
+        &mut self,
+        kind: Kind,
+        text: &[u8],
+    ) -> serde_json::Result<()> {
         if matches!(kind, Kind::List | Kind::Set) {
             for element in from_slice::<Vec<Bytes>>(text)? {
                 self.add(((kind == Kind::List).then_some(self.elements.len()), element));

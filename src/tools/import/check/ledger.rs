@@ -26,7 +26,7 @@ impl Ledger {
         }
     }
 
-    /// Notes a key that the cluster need not have.
+    /// Notes a key whose presence in the cluster needs no further check.
     pub(in crate::tools::import) fn add_left_out(&mut self, bucket: &str, key: &[u8]) {
         self.add(bucket, key, Some(Duration::ZERO));
     }
@@ -59,10 +59,6 @@ impl Ledger {
     pub(super) fn is_alive(&self, bucket: &str, key: &[u8], now: Duration) -> bool {
         let expiry = self.0.get(bucket).and_then(|keys| keys.get(&fingerprint(key)));
         expiry.is_some_and(|&seconds| outlasts(seconds, now))
-    }
-
-    pub(super) fn buckets(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
     }
 }
 

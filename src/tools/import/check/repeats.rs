@@ -6,7 +6,7 @@ use super::fingerprint;
 use crate::tools::text::{counted, printable_cut};
 
 /// Most keys that are remembered. Each takes about 15 bytes.
-const KEYS_MAX: usize = 10_000_000;
+pub(in crate::tools::import) const KEYS_MAX: usize = 10_000_000;
 /// The repeats that are named.
 const SHOWN_MAX: usize = 5;
 

@@ -1,20 +1,22 @@
-//! Reads the cluster after an import from a server, and compares the numbers of keys.
+//! Compares the keys of the cluster with those that were read from a server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use peerage_client::Call;
-use peerage_core::api::{Level, Subcode};
 use peerage_core::limits::PAGE_KEYS_MAX;
 
 use crate::tools::client::{Client, ReadLevel, retry};
 use crate::tools::failure::Failure;
 use crate::tools::import::sink::Sink;
+use crate::tools::json_lines::Line;
 use crate::tools::text::counted;
 
 /// How often a count that is too low is repeated, because replicas may lag, and the pause before.
 const RECOUNTS_MAX: u32 = 10;
 const RECOUNT_PAUSE: Duration = Duration::from_millis(300);
+/// The errors of a bucket in which the user has no keys.
+const NO_KEYS: [&str; 2] = ["no_bucket", "not_permitted"];
 
 /// The number of keys that the source has for each bucket.
 pub(in crate::tools::import) type Counts = BTreeMap<String, u64>;
@@ -79,30 +81,64 @@ impl Target {
 
     /// The number of copied keys that the bucket still has, without those that may expire soon.
     fn count_kept(&mut self, bucket: &str, sink: &Sink<'_, '_>) -> Result<u64, Failure> {
-        let (mut next, mut kept, now) = (Some(0), 0, sink.progress.elapsed());
+        let (mut kept, now) = (0, sink.progress.elapsed());
+        self.for_each_key(bucket, |key| {
+            kept += u64::from(sink.ledger.is_alive(bucket, &key, now))
+        })?;
+        Ok(kept)
+    }
+
+    /// Gives the sink a deletion for each key of these buckets that was not read from the source.
+    pub(in crate::tools::import) fn delete_extra(
+        &mut self,
+        buckets: &BTreeSet<String>,
+        sink: &mut Sink<'_, '_>,
+    ) -> Result<(), Failure> {
+        if sink.failed() > 0 {
+            // The source may have keys that could not be listed.
+            sink.warn("the copy is incomplete, so keys that the source lacks were not looked for");
+            return Ok(());
+        }
+        for bucket in buckets {
+            self.for_each_key(bucket, |key| {
+                if !sink.ledger.has(bucket, &key) {
+                    sink.put(Ok(Line::deletion(Some(bucket.clone()), key)));
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Visits the keys of a bucket that the user may see.
+    pub(super) fn for_each_key(
+        &mut self,
+        bucket: &str,
+        mut visit: impl FnMut(Vec<u8>),
+    ) -> Result<(), Failure> {
+        // The scan of an empty bucket would still read the keys of all others.
+        let mut next = (self.count(bucket)? != Some(0)).then_some(0);
         while let Some(cursor) = next {
             let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", bucket);
-            let answer =
-                retry::call_unless(&mut self.client, &self.level.apply(scan), &["no_bucket"])?;
+            let answer = retry::call_unless(&mut self.client, &self.level.apply(scan), &NO_KEYS)?;
             let Some(answer) = answer else { break };
             let page = answer.page().map_err(Failure::unreadable)?;
-            let keys = page.records.iter().map(|record| &record.key);
-            kept += keys.filter(|key| sink.ledger.is_alive(bucket, key, now)).count() as u64;
+            for record in page.records {
+                visit(record.key);
+            }
             next = page.next;
         }
-        Ok(kept)
+        Ok(())
     }
 
     /// `None` if the user lacks the permission.
     fn count(&mut self, bucket: &str) -> Result<Option<u64>, Failure> {
         let call = Call::read("COUNT").text("bucket", bucket).json("upper_bound", "true");
-        let answer = match self.client.call(&self.level.apply(call.clone())) {
-            Ok(answer) => Some(answer),
-            Err(Failure::Failed(why)) if Subcode::OutOfScope.is_in(&why) => return Ok(None),
-            // An import at a low level needs no majority.
-            Err(_) => retry::call_unless(&mut self.client, &call.level(Level::One), &["no_bucket"])
-                .map_err(|why| Failure::Failed(format!("cannot count the copied keys: {why}")))?,
-        };
-        Ok(Some(answer.and_then(|it| it.number("count")).unwrap_or(0)))
+        let answer = retry::call_or_code(&mut self.client, &self.level.apply(call), &NO_KEYS)
+            .map_err(|why| Failure::Failed(format!("cannot count the copied keys: {why}")))?;
+        Ok(match answer {
+            Ok(answer) => Some(answer.number("count").unwrap_or(0)),
+            Err("no_bucket") => Some(0),
+            Err(_) => None,
+        })
     }
 }

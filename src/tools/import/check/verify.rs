@@ -1,18 +1,18 @@
 //! `--verify`: compares the records of a second read of the source with what the cluster holds.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use peerage_client::{Answer, Call};
 use peerage_core::api::collection::Kind;
 use peerage_core::hash::DEFAULT_BUCKET;
 
-use super::{Contents, Ledger, Target};
+use super::{Contents, ExtraKeys, Ledger, Target};
 use crate::tools::client::retry;
 use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
 use crate::tools::import::databases::about;
 use crate::tools::json_lines::Line;
-use crate::tools::parts;
 use crate::tools::text::counted;
 
 /// How far an expiry may be off. TTLs are copied as spans, so a slow request shifts them.
@@ -58,16 +58,25 @@ impl<'a> Verifier<'a> {
         self.failure.is_none()
     }
 
-    /// Returns the number of keys that differ. `unseen` has those that only the first read found.
-    pub(in crate::tools::import) fn finish(mut self, unseen: &Ledger) -> Result<u64, Failure> {
-        let compared = self.failure.take().map_or_else(|| self.compare_batch(), Err);
-        compared.map_err(|why| Failure::Failed(format!("cannot verify the copy: {why}")))?;
-        for bucket in unseen.buckets() {
-            let count = unseen.count_alive(bucket, self.progress.elapsed());
-            if count > 0 {
-                let keys = counted(count, "copied key");
-                self.report(count, &format!("{bucket} has {keys} that the source no longer has"));
-            }
+    /// Looks for keys that the source lacks, and returns the number of all keys that differ. In the
+    /// ledger, only those keys are still alive that were copied and not read again.
+    pub(in crate::tools::import) fn finish(
+        mut self,
+        buckets: &BTreeSet<String>,
+        ledger: &Ledger,
+        extra: ExtraKeys,
+    ) -> Result<u64, Failure> {
+        let cannot = |why| Failure::Failed(format!("cannot verify the copy: {why}"));
+        self.failure.take().map_or_else(|| self.compare_batch(), Err).map_err(cannot)?;
+        let Self { target, progress, different, .. } = &mut self;
+        for bucket in buckets {
+            let check = |key: Vec<u8>| {
+                let is_extra = extra != ExtraKeys::Keep && !ledger.has(bucket, &key);
+                if is_extra || ledger.is_alive(bucket, &key, progress.elapsed()) {
+                    report(progress, different, &about(&key, Some(bucket), "the source lacks it"));
+                }
+            };
+            target.for_each_key(bucket, check).map_err(cannot)?;
         }
         let (keys, found) = (counted(self.compared, "key"), counted(self.different, "difference"));
         self.progress.note(&format!("import: verified {keys}: {found}"));
@@ -95,7 +104,8 @@ impl<'a> Verifier<'a> {
                 _ => self.absence(line),
             };
             if let Some(why) = why {
-                self.report(1, &about(&line.record.key, line.bucket.as_deref(), why));
+                let what = about(&line.record.key, line.bucket.as_deref(), why);
+                report(self.progress, &mut self.different, &what);
             }
         }
         (self.compared, self.batch_bytes) = (self.compared + batch.len() as u64, 0);
@@ -113,24 +123,11 @@ impl<'a> Verifier<'a> {
             return Ok(Some("its type"));
         }
         let kind = line.kind.and_then(Kind::from_name).unwrap_or(Kind::String);
-        let mut found = Contents::default();
-        let mut add = |text: &[u8]| {
-            found.add_part(kind, text).map_err(|why| Failure::unreadable(why.to_string()))
+        let Target { client, level } = &mut self.target;
+        let address = |call| level.apply(in_bucket(call, line));
+        let Some(found) = Contents::read(client, &line.record.key, answer, &address)? else {
+            return Ok(self.absence(line));
         };
-        if answer.number("bytes").is_some() {
-            let Target { client, level } = &mut self.target;
-            let address = |call| level.apply(in_bucket(call, line));
-            let Some(parts) = parts::download(client, &line.record.key, &address)? else {
-                return Ok(self.absence(line));
-            };
-            parts.each(|_, part| add(&part.value))?;
-        } else {
-            let value = answer.bytes("value").map_err(Failure::unreadable)?.unwrap_or_default();
-            if value == line.record.value {
-                return Ok(None);
-            }
-            add(&value)?;
-        }
         Ok((Contents::of(kind, &line.record.value).ok() != Some(found)).then_some("its value"))
     }
 
@@ -156,13 +153,14 @@ impl<'a> Verifier<'a> {
         let left = line.expires_at_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms)));
         left.map(|left| self.progress.elapsed() + left).or(line.expiry())
     }
+}
 
-    fn report(&mut self, keys: u64, what: &str) {
-        if self.different < SHOWN_MAX {
-            self.progress.note(&format!("import: differs: {what}"));
-        }
-        self.different += keys;
+/// Counts a difference, and lists it if it is one of the first.
+fn report(progress: &Progress, different: &mut u64, what: &str) {
+    if *different < SHOWN_MAX {
+        progress.note(&format!("import: differs: {what}"));
     }
+    *different += 1;
 }
 
 fn in_bucket(call: Call, line: &Line) -> Call {

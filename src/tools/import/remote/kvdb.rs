@@ -3,15 +3,14 @@
 //! Its keys and values may be any JSON, and are stored as `import` stores those of a file. Requests
 //! go one at a time, because that server does not promise to take more.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 
 use peerage_client::Answer;
 use serde_json::value::RawValue;
 
 use super::{Connection, Remote, about, unexpected};
-use crate::tools::client::Client;
-use crate::tools::import::check::Counts;
+use crate::tools::import::check::{Counts, Target};
 use crate::tools::import::sink::Sink;
 use crate::tools::json_lines::{LINE_BYTES_MAX, Line, Schema, Values};
 
@@ -27,12 +26,14 @@ pub(super) struct Kvdb {
     encoding: &'static str,
     /// Where the list goes on, if the server cut it short.
     cursor: Option<String>,
+    /// The listed keys that no longer existed when they were read.
+    absent: u64,
 }
 
 impl Kvdb {
     pub(super) fn new(connection: Connection, values: Values) -> io::Result<Self> {
         let keys = VecDeque::new();
-        let mut kvdb = Self { connection, values, keys, encoding: "", cursor: None };
+        let mut kvdb = Self { connection, values, keys, encoding: "", cursor: None, absent: 0 };
         kvdb.list("")?;
         Ok(kvdb)
     }
@@ -62,9 +63,17 @@ impl Kvdb {
         while !sink.is_stopped()
             && let Some(line) = self.next_line()?
         {
-            // The copy has already reported the keys that cannot be read.
-            if line.is_ok() || !sink.is_verifying() {
-                sink.put(line);
+            match line {
+                // The copy has already reported the keys that cannot be read.
+                Err(_) if sink.is_verifying() => {}
+                Ok(line)
+                    if !sink.is_verifying()
+                        && sink.ledger.has(sink.bucket(None), &line.record.key) =>
+                {
+                    let why = "an earlier key differs from it only in its JSON type";
+                    sink.put(Err(about(&line.record.key, why)));
+                }
+                line => sink.put(line),
             }
         }
         Ok(())
@@ -84,7 +93,10 @@ impl Kvdb {
             let reply = self.connection.line(LINE_BYTES_MAX)?;
             let line = match serde_json::from_slice::<Answer>(&reply) {
                 Ok(answer) if answer.is_ok() => self.line(&key, &answer),
-                Ok(answer) if answer.text("error").as_deref() == Some("Key not found") => continue,
+                Ok(answer) if answer.text("error").as_deref() == Some("Key not found") => {
+                    self.absent += 1;
+                    continue;
+                }
                 Ok(_) | Err(_) => Err(unexpected(&reply).to_string()),
             };
             return Ok(Some(line.map_err(|why| about(key.get().as_bytes(), &why))));
@@ -104,18 +116,20 @@ impl Kvdb {
 }
 
 impl Remote for Kvdb {
-    fn copy(&mut self, _target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
+    fn copy(&mut self, _target: &mut Target, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
         let count = self.read_listed(sink).and_then(|()| self.count());
         let count =
             count.map_err(|why| io::Error::other(format!("cannot read the source: {why}")))?;
         let bucket = sink.bucket(None);
-        if count > sink.ledger.count(bucket) + sink.failed() && !sink.is_stopped() {
-            sink.warn(
-                "the source lists more keys than were read: it has changed, or some keys differ \
-                 only in their JSON type",
-            );
+        if count > sink.ledger.count(bucket) + sink.failed() + self.absent && !sink.is_stopped() {
+            let what = "the keys that the source gained during the copy; stop its writers";
+            sink.put(Err(String::from(what)));
         }
         Ok(Counts::from([(bucket.to_owned(), count)]))
+    }
+
+    fn buckets(&self, sink: &Sink<'_, '_>) -> BTreeSet<String> {
+        BTreeSet::from([sink.bucket(None).to_owned()])
     }
 
     fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()> {

@@ -4,16 +4,17 @@ mod connection;
 mod kvdb;
 mod redis;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 
-use super::check::Counts;
+use super::check::{Counts, Target};
 use super::databases::Databases;
 use super::sink::Sink;
-use crate::tools::client::{Client, parse_addr};
+use crate::tools::client::parse_addr;
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
 use crate::tools::json_lines::Values;
@@ -25,7 +26,10 @@ pub(crate) use redis::{CutOver, Login, Reply, Server};
 /// A server to copy from.
 pub(super) trait Remote {
     /// Copies every key, and counts those that the server has at the end. `target` reads the copy.
-    fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts>;
+    fn copy(&mut self, target: &mut Target, sink: &mut Sink<'_, '_>) -> io::Result<Counts>;
+
+    /// The buckets that its keys may go into.
+    fn buckets(&self, sink: &Sink<'_, '_>) -> BTreeSet<String>;
 
     /// Reads every key once.
     fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()>;

@@ -10,7 +10,7 @@ use super::strict::Strict;
 use super::{Apostrophes, Quotes, reader};
 use crate::tools::import::record::{self, Form, ID};
 use crate::tools::import::source::Options;
-use crate::tools::json_lines::{Column, PART_FIELD, TYPE_COLUMN};
+use crate::tools::json_lines::{Column, EXPIRY_FIELD, PART_FIELD, TYPE_COLUMN};
 use crate::tools::text::{counted, printable_cut};
 
 const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
@@ -40,6 +40,7 @@ pub(in crate::tools::import) struct Layout {
     pub(super) key: usize,
     pub(super) value: usize,
     pub(super) ttl: Option<usize>,
+    pub(super) expiry: Option<usize>,
     pub(super) bucket: Option<usize>,
     pub(super) encoding: Option<usize>,
     pub(super) kind: Option<usize>,
@@ -101,7 +102,10 @@ impl Layout {
 
     /// Whether the header is one that `export` or `scan --values` writes.
     pub(super) fn is_own(&self) -> bool {
-        let names = self.names.iter().filter(|&name| name != TYPE_COLUMN && name != PART_FIELD);
+        let names = self
+            .names
+            .iter()
+            .filter(|&name| ![TYPE_COLUMN, PART_FIELD, EXPIRY_FIELD].contains(&name.as_str()));
         names.eq(["key", "value", "encoding"])
     }
 
@@ -152,16 +156,19 @@ impl Layout {
         };
         let (ttl, bucket) =
             (usual("ttl", options.schema.ttl)?, usual("bucket", options.schema.bucket)?);
+        let expiry = usual(EXPIRY_FIELD, options.schema.ttl)?;
         (self.encoding, self.kind, self.part) = (
             usual("encoding", Column::Usual)?,
             usual(TYPE_COLUMN, Column::Usual)?,
             usual(PART_FIELD, Column::Usual)?,
         );
         (self.ttl, self.bucket) = (self.ttl.or(ttl), self.bucket.or(bucket));
+        self.expiry = expiry;
         let used = [
             Some(self.key),
             Some(self.value),
             self.ttl,
+            self.expiry,
             self.bucket,
             self.encoding,
             self.kind,

@@ -152,7 +152,7 @@ impl Table {
         let line =
             Line::typed(kind.transpose()?, record, optional(layout.ttl), optional(layout.bucket))?;
         let part = line.kind.and(optional(layout.part)).map(Part::parse);
-        Ok(Line { part: part.transpose()?, ..line })
+        Line { part: part.transpose()?, ..line }.with_expiry(optional(layout.expiry))
     }
 
     /// The row as a JSON object. A column without a name is named by its number, if it has text.
@@ -190,6 +190,13 @@ impl Table {
         Ok(())
     }
 
+    /// Whether the encoding of the row says so. Base64 has no apostrophes of its own.
+    fn has_added_apostrophes(&self) -> bool {
+        let encoding = self.layout.encoding.and_then(|column| self.row.get(column));
+        let is_marked = encoding == Some(spreadsheet::ENCODING.as_bytes());
+        encoding == Some(b"base64") || is_marked && self.layout.apostrophes.is_none()
+    }
+
     fn remove_apostrophes(&mut self) {
         let mut row = ByteRecord::new();
         for cell in &self.row {
@@ -211,7 +218,7 @@ impl Source for Table {
     fn next(&mut self) -> Result<Option<Entry>, String> {
         let Some(number) = self.next_row()? else { return Ok(None) };
         self.check_joined(number)?;
-        if self.removes_apostrophes {
+        if self.removes_apostrophes || self.has_added_apostrophes() {
             self.remove_apostrophes();
         }
         let line = self.line(&self.cells().map_err(|why| format!("line {number}: {why}"))?);
@@ -231,7 +238,7 @@ impl Source for Table {
         });
         let restored = (self.restored > 0).then(|| {
             let cells = counted(self.restored, "cell");
-            format!("removed the apostrophes of -o excel from {cells}; see --apostrophes")
+            format!("removed the apostrophes before formulas from {cells}; see --apostrophes")
         });
         let joined = self.joined.map(|(line, count)| {
             format!("warning: in {}, first in line {line}, {JOINED}", counted(count, "record"))

@@ -18,8 +18,15 @@ const PROBED_DATABASES_MAX: u64 = 1_024;
 pub(super) struct Census {
     /// For each database, its keys and those of them without a TTL.
     keys: BTreeMap<u64, (u64, u64)>,
-    /// Counters that every write changes.
+    /// For each primary, the number of writes since its last snapshot, and the time of that.
     writes: Vec<[usize; 2]>,
+}
+
+impl Census {
+    fn proves_writes_after(&self, earlier: &Self) -> bool {
+        let mut pairs = self.writes.iter().zip(&earlier.writes);
+        pairs.any(|(now, before)| now != before && now[0] > 0)
+    }
 }
 
 impl Redis {
@@ -96,12 +103,15 @@ impl Redis {
             }
             counts.insert(bucket, count);
         }
-        if has_writes(&self.census()?) {
-            sink.warn(if self.is_followed() {
-                "Redis seems to have taken writes after the signal; they may be missing"
+        let now = self.census()?;
+        if since.zip(now.as_ref()).is_some_and(|(since, now)| now.proves_writes_after(since)) {
+            sink.put(Err(String::from(if self.is_followed() {
+                "any writes that Redis took after the signal; stop its writers first"
             } else {
-                "Redis seems to have taken writes during the copy; only --follow copies them all"
-            });
+                "any writes that Redis took during the copy; stop its writers, or use --follow"
+            })));
+        } else if has_writes(&now) {
+            sink.warn("Redis saved a snapshot meanwhile, which resets its count of writes");
         }
         self.report_health(sink);
         Ok(counts)

@@ -10,8 +10,8 @@
 //! * Until the cut-over, keys arrive in any order, and transactions are not atomic.
 //! * `WAIT` and `INFO replication` count the import as a replica. It reports one byte beyond what
 //!   Peerage has stored, so that `FAILOVER` cannot choose it.
-//! * `FLUSHDB`, `FLUSHALL` and `SWAPDB` are followed: **flushing Redis deletes the keys that this
-//!   run copied**, and no others.
+//! * `FLUSHDB`, `FLUSHALL` and `SWAPDB` are followed: flushing Redis deletes the keys that this
+//!   run copied, unless they were written in Peerage since.
 //! * A lost connection resumes from Redis's backlog, or else copies everything again.
 //! * A shutdown, a failover or a new primary stops the import with exit code 1. Slots may move
 //!   between existing primaries; after an atomic migration everything may be copied again.
@@ -32,11 +32,12 @@ use super::changes::{Batch, Changes};
 use super::replica::{Context, Replica};
 use super::server::Server;
 use super::{Check, PAGE_KEYS, Redis, lag};
-use crate::tools::client::{Client, retry};
+use crate::tools::client::retry;
 use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
+use crate::tools::import::check::{ExtraKeys, Target};
+use crate::tools::import::remote::Remote;
 use crate::tools::import::sink::Sink;
-use crate::tools::text::counted;
 
 /// The pause between two batches, in which the writes of a hot key add up to one.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
@@ -50,8 +51,7 @@ pub(crate) type CutOver = Rc<dyn Fn() -> Result<Arc<AtomicBool>, Failure>>;
 struct Follower<'a> {
     changes: &'a Changes,
     progress: &'a Progress,
-    /// Reads the keys of the target.
-    client: &'a mut Client,
+    target: &'a mut Target,
     is_cut_over: Arc<AtomicBool>,
 }
 
@@ -60,7 +60,7 @@ impl Redis {
     pub(super) fn follow(
         &mut self,
         cut_over: &CutOver,
-        client: &mut Client,
+        target: &mut Target,
         sink: &mut Sink<'_, '_>,
     ) -> io::Result<Option<Census>> {
         let (changes, databases, progress) =
@@ -82,7 +82,7 @@ impl Redis {
                 }
                 scope.spawn(|| lag::report(&changes, progress));
                 let is_cut_over = cut_over().map_err(io::Error::other)?;
-                Follower { changes: &changes, progress, client, is_cut_over }.run(self, sink)
+                Follower { changes: &changes, progress, target, is_cut_over }.run(self, sink)
             };
             let result = run();
             changes.lock().is_over = true;
@@ -148,14 +148,6 @@ impl Follower<'_> {
 
     fn copy_everything(&mut self, redis: &mut Redis, sink: &mut Sink<'_, '_>) -> io::Result<()> {
         for database in redis.list_databases(sink)? {
-            let bucket = redis.databases.bucket(database);
-            let count = self.client.call(&Call::read("COUNT").text("bucket", &bucket));
-            if let Some(count) = count.ok().and_then(|it| it.number("count")).filter(|&it| it > 0) {
-                let keys = counted(count, "key");
-                sink.say(&format!(
-                    "warning: {bucket} already has {keys}; those that Redis lacks will stay"
-                ));
-            }
             let check = || {
                 if self.is_cut_over.load(Ordering::Relaxed) {
                     return Err(io::Error::other("a signal came before every key was copied"));
@@ -164,12 +156,22 @@ impl Follower<'_> {
             };
             redis.copy_keys(database, sink, &check, None)?;
         }
-        if sink.settle() {
-            sink.say(
-                "copied every key; following changes. To cut over, stop the writers of Redis and \
-                 press Ctrl-C",
-            );
+        // An earlier run may have copied keys that Redis has deleted since.
+        if sink.settle() && sink.existing().policy.extra != ExtraKeys::Keep {
+            self.target.delete_extra(&redis.buckets(sink), sink).map_err(io::Error::other)?;
         }
+        if !sink.settle() {
+            return Ok(());
+        } else if sink.existing().refused() > 0 {
+            return Err(io::Error::other(
+                "Peerage already has keys that differ from those of Redis, as listed above. To \
+                 make it equal to Redis, add --replace --delete-extra.",
+            ));
+        }
+        sink.say(
+            "copied every key; following changes. To cut over, stop the writers of Redis and \
+             press Ctrl-C",
+        );
         Ok(())
     }
 
@@ -220,7 +222,8 @@ impl Follower<'_> {
         while let Some(cursor) = next.filter(|_| !sink.is_stopped()) {
             check()?;
             let scan = Call::scan(cursor, PAGE_KEYS_MAX as u64).text("bucket", &bucket);
-            let answer = retry::call_unless(self.client, &scan, &["no_bucket"]);
+            let Target { client, level } = &mut *self.target;
+            let answer = retry::call_unless(client, &level.apply(scan), &["no_bucket"]);
             let Some(answer) = answer.map_err(io::Error::other)? else { break };
             let page = answer.page().map_err(io::Error::other)?;
             let names = page.records.into_iter().map(|record| record.key);

@@ -28,9 +28,10 @@ use peerage_core::api::Capability;
 
 use super::Remote;
 use crate::tools::client::Client;
-use crate::tools::import::check::Counts;
+use crate::tools::import::check::{Counts, Target};
 use crate::tools::import::databases::Databases;
 use crate::tools::import::sink::Sink;
+use crate::tools::pages::DATABASES;
 use cluster::Slots;
 pub(crate) use follow::CutOver;
 use request::Step;
@@ -134,8 +135,8 @@ impl Redis {
 }
 
 impl Remote for Redis {
-    fn copy(&mut self, target: &mut Client, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
-        if self.slots.is_none() && needs_tags(target) {
+    fn copy(&mut self, target: &mut Target, sink: &mut Sink<'_, '_>) -> io::Result<Counts> {
+        if self.slots.is_none() && needs_tags(&mut target.client) {
             sink.say(
                 "the source is a standalone Redis, and this cluster spreads its keys. If the \
                  application combines keys without a {tag}, run `peerage cluster upgrade` or \
@@ -154,6 +155,14 @@ impl Remote for Redis {
         }
         self.copy_functions(sink)?;
         self.reconcile(since.as_ref(), sink)
+    }
+
+    /// A database that the source has emptied is not listed, so all of them count.
+    fn buckets(&self, _sink: &Sink<'_, '_>) -> BTreeSet<String> {
+        let all = (0..u64::from(DATABASES))
+            .chain(self.known.iter().copied())
+            .chain(self.databases.single());
+        all.filter(|&it| self.databases.includes(it)).map(|it| self.databases.bucket(it)).collect()
     }
 
     fn read_all(&mut self, sink: &mut Sink<'_, '_>) -> io::Result<()> {
