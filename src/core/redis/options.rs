@@ -199,7 +199,7 @@ impl SetOptions {
             }
             index += 1;
         }
-        Ok(Self { expiry: expiry.of_set(arguments)?, ..options })
+        Ok(Self { expiry: expiry.of_write(arguments, "set")?, ..options })
     }
 
     /// Whether the write or its reply depends on the old value.
@@ -208,7 +208,7 @@ impl SetOptions {
     }
 }
 
-/// The expiry option of a `SET` or `GETEX`.
+/// The expiry option of a `SET`, `KV.PUT` or `GETEX`.
 ///
 /// As in Redis, one option may be repeated and the last number counts, two different ones are a
 /// syntax error, and the number is looked at only after all options.
@@ -234,7 +234,7 @@ impl ExpiryOption {
 
     /// Takes the option at `index` if it is a unit or the command's `flag`, and returns how many
     /// arguments it has.
-    fn take(
+    pub(crate) fn take(
         &mut self,
         arguments: Arguments<'_>,
         index: usize,
@@ -257,12 +257,16 @@ impl ExpiryOption {
         Ok(Some(words))
     }
 
-    /// The expiry of the value that a `SET` writes.
-    fn of_set(self, arguments: Arguments<'_>) -> Result<Expiry, Refusal> {
+    /// The expiry of the value that `command`, a `SET` or `KV.PUT`, writes.
+    pub(crate) fn of_write(
+        self,
+        arguments: Arguments<'_>,
+        command: &str,
+    ) -> Result<Expiry, Refusal> {
         match self {
             Self::None => Ok(Expiry::Never),
             Self::Flag => Ok(Expiry::Kept),
-            Self::Time(unit, index) => unit.expiry(arguments, index, "set"),
+            Self::Time(unit, index) => unit.expiry(arguments, index, command),
         }
     }
 

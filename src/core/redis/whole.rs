@@ -10,12 +10,38 @@ use crate::api::collection::{Kind, Score, encode_members, list, stream};
 
 /// The inline form of a collection that is given as GET shows it.
 pub(crate) fn parse(kind: Kind, text: &[u8], bytes_max: usize) -> Result<Bytes, Fault> {
+    if has_lone_surrogate(text) {
+        return Err(bad(format!(
+            "the {} has the escape of a lone surrogate, such as \\udc80, which stands for no \
+             bytes; put the bytes themselves into its JSON text",
+            kind.name()
+        )));
+    }
     if kind == Kind::Stream {
         return parse_stream(text, bytes_max);
     }
     parse_elements(kind, text).filter(|it| !it.is_empty()).ok_or_else(|| {
         bad(format!("a {} must be a JSON {}, and not empty", kind.name(), form(kind)))
     })
+}
+
+/// Whether JSON text escapes half of a surrogate pair. The parser would store three bytes for it,
+/// where its writer, such as Python with `surrogateescape`, means one.
+fn has_lone_surrogate(text: &[u8]) -> bool {
+    let unit_at = |index: usize| {
+        let digits = text.get(index..index + 6)?.strip_prefix(br"\u")?;
+        u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let mut index = 0;
+    while let Some(&byte) = text.get(index) {
+        index += match (byte == b'\\').then(|| unit_at(index)) {
+            None => 1,
+            Some(Some(0xd800..0xdc00)) if matches!(unit_at(index + 6), Some(0xdc00..0xe000)) => 12,
+            Some(Some(0xd800..0xe000)) => return true,
+            Some(_) => 2,
+        };
+    }
+    false
 }
 
 fn bad(text: String) -> Fault {
@@ -80,6 +106,14 @@ mod tests {
     #[test]
     fn a_list_is_restored_from_its_shown_form() {
         assert_restored(Kind::List, list::encode([awkward_strings(), awkward_strings()].concat()));
+    }
+
+    #[test]
+    fn the_escape_of_a_lone_surrogate_is_refused() {
+        let is_accepted = |text: &str| parse(Kind::List, text.as_bytes(), 100).is_ok();
+        assert!([r#"["\ud83d\uDE00"]"#, r#"["\\udc80"]"#].into_iter().all(is_accepted));
+        let lone = [r#"["\udc80"]"#, r#"["\\\udcff"]"#, r#"["\ud83d"]"#, r#"["\ud83d\u0041"]"#];
+        assert!(!lone.into_iter().any(is_accepted));
     }
 
     #[test]

@@ -176,7 +176,8 @@ pub(super) const KEYSPACE: &[Command] = &[
         .role(Some(Role::Write))
         .says("id key", "returns the outcome of a request id: applied, not_applied or unknown"),
     control("kv.put", -3, Group::Write, Control::KvPut).keys(1, 1, 1).says(
-        "key value [CONTEXT context] [LEVEL level] [W replicas]",
+        "key value [CONTEXT context] [EX seconds|PX ms|EXAT time|PXAT time|KEEPTTL] \
+         [LEVEL level] [W replicas]",
         "writes a key, replacing the versions that the context covers; others become siblings",
     ),
     control("kv.search", -2, Group::Read, Control::KvSearch).says(

@@ -49,6 +49,7 @@ pub(super) enum Field {
     Collection,
     Ttl,
     ExpiresAtMs,
+    KeepTtl,
     UpperBound,
     Occupied,
     IfMatch,
@@ -100,7 +101,7 @@ pub(super) enum Field {
 }
 
 /// Fields in the order of their slots, with their names.
-const FIELDS: [(Field, &str); 74] = [
+const FIELDS: [(Field, &str); 75] = [
     (Field::Cmd, "cmd"),
     (Field::Key, "key"),
     (Field::Value, "value"),
@@ -127,6 +128,7 @@ const FIELDS: [(Field, &str); 74] = [
     (Field::Collection, "collection"),
     (Field::Ttl, "ttl"),
     (Field::ExpiresAtMs, "expires_at_ms"),
+    (Field::KeepTtl, "keep_ttl"),
     (Field::UpperBound, "upper_bound"),
     (Field::Occupied, "occupied"),
     (Field::IfMatch, "if_match"),
@@ -258,8 +260,18 @@ impl<'a> Fields<'a> {
         Ok(Some(ms))
     }
 
-    /// The expiry from the `ttl` field: seconds, with at most three decimals.
+    /// The expiry of the value that a SET writes, which may be the one that the key has.
+    pub(super) fn expiry_of_set(&self) -> Result<Expiry, Fault> {
+        let has_time = || self.raw(Field::Ttl).or(self.raw(Field::ExpiresAtMs)).is_some();
+        if self.flag(Field::KeepTtl)? && !has_time() { Ok(Expiry::Kept) } else { self.expiry() }
+    }
+
+    /// The expiry from `expires_at_ms`, or from `ttl`: seconds, with at most three decimals.
     pub(super) fn expiry(&self) -> Result<Expiry, Fault> {
+        if self.flag(Field::KeepTtl)? {
+            let text = "keep_ttl applies only to a SET that has no ttl or expires_at_ms";
+            return Err(bad(text.to_string()));
+        }
         if let Some(raw) = self.raw(Field::ExpiresAtMs) {
             let at_ms = raw.parse().ok().filter(|_| self.raw(Field::Ttl).is_none());
             let text = "expires_at_ms must be milliseconds since the Unix epoch, without a ttl";

@@ -28,12 +28,13 @@ use crate::api::access::scope::AccessScope;
 use crate::api::collection::{self, Kind};
 use crate::api::search::{Results, Searched};
 use crate::api::{
-    Conflicts, Consistency, Explained, Fault, Holding, Outcome, Page, Read, Rejection, Reply, Role,
-    Settled, Verified, Version, Written,
+    Conflicts, Consistency, Explained, Fault, Holding, Mode, Outcome, Page, Read, Rejection, Reply,
+    Role, Settled, Verified, Version, Written,
 };
 use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
+use crate::redis::merge;
 use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Contents, Replies, Walked};
 use crate::wire::shown::plain;
@@ -278,7 +279,7 @@ impl Writer<'_> {
         match (body, reply) {
             (_, Reply::Fault(fault)) => self.fault(&fault),
             (Body::Get { .. }, Reply::Read(it)) => self.value(&it),
-            (Body::Siblings { .. }, Reply::Read(read)) => self.siblings(&read),
+            (Body::Siblings { key }, Reply::Read(read)) => self.siblings(&key, &read, facts),
             (Body::Part, Reply::Read(read)) => self.part(&read),
             (Body::Snapshot, Reply::Count(id)) => self.snapshot(id),
             (Body::Snapshot, Reply::Evaluated { result, .. }) => self.snapshots(&result),
@@ -409,7 +410,7 @@ impl Writer<'_> {
         self.raw("}");
     }
 
-    fn siblings(&mut self, read: &Read) {
+    fn siblings(&mut self, key: &Key, read: &Read, facts: &Facts<'_>) {
         self.base64 |= !read.siblings.iter().all(|entry| is_text(&collection::shown(entry)));
         self.raw(r#"{"ok":true,"values":["#);
         for (index, entry) in read.siblings.iter().enumerate() {
@@ -436,6 +437,16 @@ impl Writer<'_> {
                 put_string(self.out, Kind::of(entry).name());
             }
             self.raw("]");
+        }
+        if let Some(merged) = merge::siblings(&read.siblings, read.merge) {
+            self.raw(r#","merged":"#);
+            self.bytes(&merged);
+        }
+        // There a context does not protect a concurrent write, so the client needs `if_match`.
+        if facts.view.layout.as_ref().is_some_and(|layout| {
+            layout.mode() == Mode::PrimarySecondary || layout.is_linearizable(key.bucket)
+        }) {
+            self.raw(r#","linearizable":true"#);
         }
         self.context(&read.context);
         self.vector_clock("vclock", &read.vector_clock);

@@ -312,7 +312,7 @@ impl<'a> Parser<'a> {
             Some(token) => WriteContext::Token(token),
             None => WriteContext::Known,
         };
-        let expiry = self.fields.expiry()?;
+        let expiry = self.fields.expiry_of_set()?;
         let mut request = self.request(Op::Put { key, value, context, expiry })?;
         request.previous = self.fields.flag(Field::Previous)?;
         let answer = self.answer(Body::Set { previous: request.previous })?;

@@ -8,12 +8,13 @@ use super::answer::Body;
 use super::plan::{request, request_id};
 use super::writer::Writer;
 use crate::api::{
-    AccessExt, Cause, Conflicts, Consistency, Expiry, Explained, Holding, Op, Read, Request,
-    Session, VERIFIED_MAX, Verified, WriteContext, Written, collection,
+    AccessExt, Cause, Conflicts, Consistency, Explained, Holding, Op, Read, Request, Session,
+    VERIFIED_MAX, Verified, WriteContext, Written, collection,
 };
 use crate::causality::{VersionVector, written_ms};
 use crate::hash::Token;
 use crate::limits::{PAGE_KEYS_MAX, VERIFY_TIMEOUT_MS};
+use crate::redis::options::ExpiryOption;
 use crate::redis::{Arguments, Refusal, bad_cursor, not_an_integer, syntax_error};
 use crate::wire::call::Contents;
 use crate::wire::check;
@@ -25,15 +26,23 @@ const SHOWN_BYTES_MAX: usize = 128;
 #[derive(Default)]
 struct Options {
     context: Option<WriteContext>,
+    expiry: ExpiryOption,
     level: Option<Consistency>,
     r: Option<u8>,
     w: Option<u8>,
 }
 
-/// Parses name and value pairs from word `index` on, accepting only the names in `known`.
+/// Parses the options from word `index` on, accepting only the names in `known`. There `keepttl`
+/// stands for all the expiry options of `SET`.
 fn options(arguments: Arguments<'_>, mut index: usize, known: &[&str]) -> Result<Options, Refusal> {
     let mut options = Options::default();
     while index < arguments.len() {
+        if known.contains(&"keepttl")
+            && let Some(words) = options.expiry.take(arguments, index, "keepttl")?
+        {
+            index += words;
+            continue;
+        }
         let name = known.iter().find(|name| arguments.is(index, name));
         let (Some(name), true) = (name, index + 1 < arguments.len()) else {
             return Err(syntax_error());
@@ -75,7 +84,7 @@ pub(super) fn get(arguments: Arguments<'_>, session: &Session) -> Result<(Reques
     Ok((options.request(Op::Get { key: key.clone() }, session), Body::Siblings(Box::new(key))))
 }
 
-/// KV.PUT key value [CONTEXT context] [LEVEL level] [W replicas].
+/// KV.PUT key value [CONTEXT context] [an expiry option of SET] [LEVEL level] [W replicas].
 pub(super) fn put(
     arguments: Arguments<'_>,
     value_bytes_max: usize,
@@ -83,10 +92,11 @@ pub(super) fn put(
 ) -> Result<(Request, Body), Refusal> {
     let key = arguments.key(1)?;
     let value = check::value(arguments.bytes(2), value_bytes_max)?;
-    let options = options(arguments, 3, &["context", "level", "w"])?;
+    let options = options(arguments, 3, &["context", "keepttl", "level", "w"])?;
+    let expiry = options.expiry.of_write(arguments, "kv.put")?;
     let context = options.context.clone().unwrap_or_default();
     Ok((
-        options.request(Op::Put { key, value, context, expiry: Expiry::Never }, session),
+        options.request(Op::Put { key, value, context, expiry }, session),
         Body::Written { is_degraded: false },
     ))
 }
@@ -468,6 +478,10 @@ mod tests {
             "KV.GET k CONTEXT Af4",
             "KV.PUT k v CONTEXT !!!",
             "KV.PUT k v R 1",
+            "KV.PUT k v EX",
+            "KV.PUT k v EX 0",
+            "KV.PUT k v EX 5 KEEPTTL",
+            "KV.DEL k KEEPTTL",
             "KV.CONSISTENCY quorum",
             "KV.CONFLICTS x",
             "KV.CONFLICTS 0 COUNT 0",

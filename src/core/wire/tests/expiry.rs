@@ -1,7 +1,7 @@
 //! Tests of expiry (TTL) in both protocols. The fake node's clock always reads 61,000 ms.
 
 use super::super::testing::{UNIX_MS, World};
-use crate::api::{EXPIRY_MS_MAX, Expiry, Op};
+use crate::api::{EXPIRY_MS_MAX, Expiry, Op, WriteContext};
 
 const SECOND: u64 = 1_000;
 
@@ -226,6 +226,38 @@ fn json_says_seconds_and_is_told_milliseconds() {
     };
     let ends: Vec<Expiry> = items.iter().map(|item| item.expiry).collect();
     assert_eq!(ends, [Expiry::After(5_000), Expiry::After(9_000)], "its own end comes first");
+}
+
+#[test]
+fn a_write_with_a_context_sets_or_keeps_the_expiry() {
+    let set = r#"{"cmd":"SET","key":"k","value":"v","context":"Af4","keep_ttl""#;
+    for (line, expected) in [
+        ("KV.PUT k v CONTEXT Af4 EX 5 W 2".to_owned(), Expiry::After(5 * SECOND)),
+        ("KV.PUT k v pxat 70001 CONTEXT Af4".to_owned(), Expiry::At(70_001)),
+        ("KV.PUT k v KEEPTTL CONTEXT Af4".to_owned(), Expiry::Kept),
+        ("KV.PUT k v CONTEXT Af4".to_owned(), Expiry::Never),
+        (format!("{set}:true}}"), Expiry::Kept),
+        (format!("{set}:false,\"ttl\":5}}"), Expiry::After(5 * SECOND)),
+    ] {
+        let mut world = World::new();
+        world.say(&format!("{line}\r\n"));
+        let op = world.node().requests.pop().expect("it asked").op;
+        assert_eq!(op.expiry(), expected, "{line}");
+        assert!(matches!(op, Op::Put { context: WriteContext::Token(_), .. }), "{line}");
+    }
+}
+
+#[test]
+fn json_refuses_keep_ttl_where_it_would_be_ignored() {
+    for line in [
+        r#"{"cmd":"SET","key":"k","value":"v","keep_ttl":true,"ttl":5}"#,
+        r#"{"cmd":"BULK_SET","items":[{"key":"k","value":"v"}],"keep_ttl":true}"#,
+        r#"{"cmd":"BULK_SET","items":[{"key":"k","value":"v","keep_ttl":true}]}"#,
+    ] {
+        let mut world = World::new();
+        assert!(json(&mut world, line).contains("keep_ttl applies only"), "{line}");
+        assert_eq!(world.node().requests, []);
+    }
 }
 
 #[test]

@@ -18,7 +18,8 @@ impl Parser<'_> {
         let text = self.bytes_of(self.fields.raw(Field::Value).ok_or_else(missing)?)?;
         let payload = whole::parse(kind, &text, self.value_bytes_max)?;
         let payload = check::value(payload, self.value_bytes_max)?;
-        Ok(Command::SetCollection { key, kind, payload, expiry: self.fields.expiry()?, condition })
+        let expiry = self.fields.expiry_of_set()?;
+        Ok(Command::SetCollection { key, kind, payload, expiry, condition })
     }
 }
 

@@ -70,7 +70,7 @@ impl Parser<'_> {
         let key = self.key()?.ok_or_else(missing_key_or_value)?;
         let raw = self.fields.raw(Field::Value).ok_or_else(missing_key_or_value)?;
         let value = check::value(self.bytes_of(raw)?, self.value_bytes_max)?;
-        Ok(Command::Set { key, value, expiry: self.fields.expiry()?, condition })
+        Ok(Command::Set { key, value, expiry: self.fields.expiry_of_set()?, condition })
     }
 
     fn increment(&self) -> Result<Command, Fault> {
