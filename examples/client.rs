@@ -28,7 +28,7 @@ async fn main() -> Result<(), Error> {
     let seen = client.siblings("cart").await?;
     println!("cart: {} values side by side", seen.values.len());
     let joined = seen.values.join(&b", "[..]);
-    client.set("cart", joined).after(&seen.context).await?;
+    client.set("cart", joined).after(&seen.context).expires_at_ms(seen.expires_ms).await?;
     println!("cart: {} value now", client.siblings("cart").await?.values.len());
 
     // An atomic batch. Keys with the same {tag} share a partition.

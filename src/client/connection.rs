@@ -57,6 +57,9 @@ impl Connection {
         };
         let mut connection = Self::over(node, stream);
         if let Some(token) = token {
+            if tls.is_none() {
+                connection.check_plaintext().await?;
+            }
             connection.authenticate(token).await?;
         }
         Ok(connection)
@@ -79,12 +82,34 @@ impl Connection {
         Self { node: node.to_owned(), reader: BufReader::with_capacity(READ_BYTES, reader), writer }
     }
 
+    /// Fails unless a node is there that accepts plaintext, so that a client which was not told of
+    /// TLS does not reveal its token.
+    async fn check_plaintext(&mut self) -> Result<(), Reason> {
+        let answer = self.greet("{\"cmd\":\"PING\"}\n").await;
+        let answer = answer.map_err(|error| Reason::silent(&self.node, &error))?;
+        if answer.is_ok() || answer.text("code").as_deref() == Some("not_authenticated") {
+            return Ok(());
+        }
+        Err(Reason::of(&self.node, &answer))
+    }
+
+    async fn greet(&mut self, line: &str) -> io::Result<Answer> {
+        let mut answers = Vec::with_capacity(1);
+        self.exchange(line.as_bytes(), 1, CONNECT_TIMEOUT, &mut answers).await?;
+        Ok(answers.pop().expect("an exchange that succeeds has its answer"))
+    }
+
     async fn authenticate(&mut self, token: &str) -> Result<(), Reason> {
         let line = format!("{{\"cmd\":\"AUTH\",\"token\":{}}}\n", json::json_string(token));
-        let mut answers = Vec::with_capacity(1);
-        let done = self.exchange(line.as_bytes(), 1, CONNECT_TIMEOUT, &mut answers).await;
-        done.map_err(|error| Reason::silent(&self.node, &error))?;
-        let answer = answers.pop().expect("an exchange that succeeds has its answer");
+        let answer = self.greet(&line).await.map_err(|error| {
+            // Such an error quotes the reply, in which another kind of server may quote the token.
+            if error.kind() == io::ErrorKind::InvalidData {
+                let text = "not a Peerage reply; this is another server, or has too many clients";
+                Reason::silent(&self.node, &text)
+            } else {
+                Reason::silent(&self.node, &error)
+            }
+        })?;
         // A node without tokens accepts every client.
         if answer.is_ok() || answer.text("code").as_deref() == Some("no_tokens") {
             return Ok(());

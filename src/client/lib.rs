@@ -11,7 +11,7 @@
 //!
 //! // Two people fill one cart. What both of them wrote stays, and the next one sees it all.
 //! let seen = client.siblings("cart").await?;
-//! client.set("cart", "milk").after(&seen.context).await?;
+//! client.set("cart", "milk").after(&seen.context).expires_at_ms(seen.expires_ms).await?;
 //!
 //! match client.delete("user:1").await {
 //!     Ok(deleted) => println!("it was there: {}", deleted.existed),

@@ -32,6 +32,8 @@ pub struct Siblings {
     pub values: Vec<Vec<u8>>,
     /// The causal context that supersedes all of the values.
     pub context: Context,
+    /// When the last of the values expires, in Unix milliseconds; `None` if one never does.
+    pub expires_ms: Option<u64>,
 }
 
 /// An acknowledged write.
@@ -58,9 +60,8 @@ impl Client {
         Request::new(self, Call::read("PING"), |_| Ok(()))
     }
 
-    /// Reads the winning value; `None` if the key is absent. A plain [`Client::set`] of the key on
-    /// the same connection within a minute supersedes the value read. For explicit control, use
-    /// [`Client::siblings`] and its context.
+    /// Reads the winning value; `None` if the key is absent. To change it without losing a
+    /// concurrent write, use [`Client::siblings`] and its context.
     pub fn get(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Option<Vec<u8>>> {
         Request::new(self, Call::get(key.as_ref()), Answer::value)
     }
@@ -74,20 +75,21 @@ impl Client {
     /// Reads all siblings of a key, and the causal context for the write that merges them.
     pub fn siblings(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Siblings> {
         Request::new(self, Call::siblings(key.as_ref()), |answer| {
-            Ok(Siblings { values: answer.values()?, context: Context::of(answer)? })
+            let expires_ms = last_expiry_ms(answer)?;
+            Ok(Siblings { values: answer.values()?, context: Context::of(answer)?, expires_ms })
         })
     }
 
-    /// Writes a string. Without a context, it supersedes the value of the last plain read of this
-    /// key on this connection, or else everything that the coordinating replica holds. To write
-    /// back a value that may be a collection, use [`Client::set_typed`].
+    /// Writes a string. Without a context, it replaces every value of the key. As in Redis, it
+    /// removes a TTL; see [`Request::keep_ttl`] and [`Request::expires_at_ms`]. To write back a
+    /// value that may be a collection, use [`Client::set_typed`].
     pub fn set(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Request<'_, Written> {
         Request::new(self, Call::set(key.as_ref(), value.as_ref()), |answer| {
             Ok(Written { acks: acks(answer)?, context: Context::of(answer)? })
         })
     }
 
-    /// Deletes a key. Without a context, it removes everything that the coordinating replica holds.
+    /// Deletes a key. Without a context, it removes every value of the key.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Request<'_, Deleted> {
         Request::new(self, Call::delete(key.as_ref()), Deleted::of)
     }
@@ -143,7 +145,7 @@ impl<'a, T> Request<'a, T> {
         Self { call: change(self.call), ..self }
     }
 
-    /// Sets the consistency level. The default is the bucket's level, initially [`Level::Sloppy`].
+    /// Sets the consistency level. The default is the bucket's level, initially [`Level::Strict`].
     pub fn level(mut self, level: Level) -> Self {
         self.call = self.call.level(level);
         self
@@ -189,7 +191,8 @@ impl<'a, T> Request<'a, T> {
 
 impl Request<'_, Written> {
     /// Supersedes exactly the values that this context covers. Concurrent writes remain as
-    /// siblings.
+    /// siblings. A linearizable bucket and primary-secondary mode keep none, so use
+    /// [`Request::if_match`] there.
     pub fn after(mut self, context: &Context) -> Self {
         self.call = self.call.text("context", context.token());
         self
@@ -199,6 +202,30 @@ impl Request<'_, Written> {
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.call = self.call.ttl(Some(ttl));
         self
+    }
+
+    /// Keeps the TTL that the key has, like `KEEPTTL` in Redis. An absent key gets none.
+    pub fn keep_ttl(self) -> Self {
+        self.with(|call| call.json("keep_ttl", "true"))
+    }
+
+    /// Sets when the value expires, in Unix milliseconds; `None` means never. With the expiry that
+    /// was read, a key that has expired since then stays away.
+    ///
+    /// ```no_run
+    /// # use peerage_client::{Client, Error};
+    /// # async fn example(mut client: Client) -> Result<(), Error> {
+    /// let seen = client.siblings("cart").await?;
+    /// let merged = seen.values.join(&b","[..]);
+    /// client.set("cart", merged).after(&seen.context).expires_at_ms(seen.expires_ms).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn expires_at_ms(self, unix_ms: Option<u64>) -> Self {
+        match unix_ms {
+            Some(unix_ms) => self.with(|call| call.number("expires_at_ms", unix_ms)),
+            None => self,
+        }
     }
 }
 
@@ -290,6 +317,14 @@ impl Answer {
         let acks: Self = serde_json::from_str(self.raw("acks")?.get()).ok()?;
         Some(acks.number("home")? + acks.number("fallback").unwrap_or(0))
     }
+}
+
+/// When the last of the siblings in a reply expires; `None` if one never does.
+pub(super) fn last_expiry_ms(answer: &Answer) -> Result<Option<u64>, String> {
+    let Some(raw) = answer.raw("expires_ms") else { return Ok(None) };
+    let times: Vec<Option<u64>> =
+        serde_json::from_str(raw.get()).map_err(|error| error.to_string())?;
+    Ok(times.into_iter().try_fold(0, |last, time| Some(time?.max(last))))
 }
 
 fn acks(answer: &Answer) -> Result<u64, String> {

@@ -45,6 +45,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
 }
 
 const WRITTEN: &str = r#"{"ok":true,"seq":1,"context":"c1","acks":{"home":2,"fallback":1}}"#;
+const PONG: &str = r#"{"ok":true,"pong":true}"#;
 const STOPPING: &str =
     r#"{"ok":false,"error":"stopping","code":"shutting_down","outcome":"refused"}"#;
 const TOO_LONG: &str =
@@ -63,6 +64,37 @@ fn the_next_node_is_asked_when_one_cannot_be_reached_and_then_remembered() {
     let expected =
         ["PING", "COUNT"].map(|cmd| format!("{{\"cmd\":\"{cmd}\",\"timeout_ms\":500}}\n"));
     assert_eq!(asked.join().unwrap(), expected);
+}
+
+#[test]
+fn an_error_does_not_quote_a_server_that_quotes_the_token() {
+    let (addr, asked) = node(&[&[PONG, "-ERR unknown command 'hunter2'"]]);
+    let mut client = Client::new([addr]).with_token("hunter2");
+    let error = run(async { client.ping().await }).unwrap_err();
+    assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");
+    asked.join().unwrap();
+}
+
+#[test]
+fn no_token_is_sent_in_plaintext_to_a_node_that_requires_tls() {
+    let (addr, asked) = node(&[&[r#"{"ok":false,"code":"tls_required","outcome":"refused"}"#]]);
+    let mut client = Client::new([addr]).with_token("hunter2");
+    assert_eq!(run(async { client.count().await }).unwrap_err().code(), Some("tls_required"));
+    assert_eq!(asked.join().unwrap(), ["{\"cmd\":\"PING\"}\n"]);
+}
+
+#[test]
+fn a_key_with_siblings_lasts_as_long_as_the_last_of_them() {
+    let (addr, asked) = node(&[&[
+        r#"{"ok":true,"values":["a","b"],"expires_ms":[5,9],"context":"c"}"#,
+        r#"{"ok":true,"values":["a","b"],"expires_ms":[5,null],"context":"c"}"#,
+    ]]);
+    let mut client = Client::new([addr]);
+    run(async {
+        assert_eq!(client.siblings("k").await.unwrap().expires_ms, Some(9));
+        assert_eq!(client.siblings_typed("k").await.unwrap().expires_ms, None);
+    });
+    asked.join().unwrap();
 }
 
 #[test]
@@ -142,14 +174,14 @@ fn a_read_whose_reply_was_lost_is_retried_on_another_node() {
 fn a_wrong_token_is_reported_after_one_node() {
     const WRONG: &str =
         r#"{"ok":false,"error":"that is no token","code":"wrong_token","outcome":"refused"}"#;
-    let (addr, asked) = node(&[&[WRONG], &[WRONG]]);
+    let (addr, asked) = node(&[&[PONG, WRONG], &[PONG, WRONG]]);
     let mut client = Client::new([addr, unreachable_addr()]).with_token("old");
     let refused = run(async { client.set("k", "v").await }).unwrap_err();
     assert_eq!(refused.code(), Some("wrong_token"), "{refused}");
     assert!(refused.is_unauthenticated());
     let outcomes = run(client.pipeline(&[Call::set(b"k", b"v")]));
     assert_eq!(outcomes[0].as_ref().unwrap_err().code(), Some("wrong_token"));
-    assert_eq!(asked.join().unwrap().len(), 2);
+    assert_eq!(asked.join().unwrap().len(), 4);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use peerage_core::api::collection::KindExt;
 
+use super::request::last_expiry_ms;
 use super::{Answer, Call, Client, Context, Request, ValueType, Written};
 
 /// A value and its type.
@@ -26,6 +27,8 @@ pub struct TypedSiblings {
     pub values: Vec<TypedValue>,
     /// The causal context of all of the values.
     pub context: Context,
+    /// When the last of the values expires, in Unix milliseconds; `None` if one never does.
+    pub expires_ms: Option<u64>,
 }
 
 impl Client {
@@ -43,7 +46,8 @@ impl Client {
     }
 
     /// Replaces a key with a value of any type. A collection needs a majority, and takes
-    /// [`Request::if_match`] instead of [`Request::after`].
+    /// [`Request::if_match`] instead of [`Request::after`]. Like [`Client::set`], it removes a TTL
+    /// unless the request gives or keeps one.
     ///
     /// ```no_run
     /// # use peerage_client::{Client, Error};
@@ -81,7 +85,11 @@ impl TypedSiblings {
             let value_type = type_named(names.get(index).map(String::as_str))?;
             Ok(TypedValue { value_type, bytes })
         });
-        Ok(Self { values: values.collect::<Result<_, String>>()?, context: Context::of(answer)? })
+        Ok(Self {
+            values: values.collect::<Result<_, String>>()?,
+            context: Context::of(answer)?,
+            expires_ms: last_expiry_ms(answer)?,
+        })
     }
 }
 

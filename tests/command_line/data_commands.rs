@@ -101,7 +101,7 @@ fn concurrent_carts_are_merged_on_read() {
 }
 
 #[test]
-fn the_rust_client_keeps_the_type_of_a_value() {
+fn the_rust_client_keeps_the_type_and_the_expiry_of_a_value() {
     let nodes = Node::cluster(1, &[]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("the system has an event queue").block_on(async {
@@ -115,10 +115,14 @@ fn the_rust_client_keeps_the_type_of_a_value() {
             (ValueType::SortedSet, r#"{"a":"1"}"#),
             (ValueType::Stream, r#"{"entries":[{"id":"5-0","fields":[["a","1"]]}]}"#),
         ] {
-            client.set_typed("k", &TypedValue::new(value_type, text)).await.expect("it is valid");
+            let (value, expires_ms) = (TypedValue::new(value_type, text), Some(4_000_000_000_123));
+            client.set_typed("k", &value).expires_at_ms(expires_ms).await.expect("it is valid");
             let seen = client.siblings_typed("k").await.expect("the node is up");
-            let rewritten = client.set_typed("k", &seen.values[0]).if_match(&seen.context).await;
+            let rewritten =
+                client.set_typed("k", &seen.values[0]).if_match(&seen.context).keep_ttl().await;
             rewritten.expect("nobody else writes");
+            let kept = client.siblings("k").await.expect("the node is up");
+            assert_eq!([seen.expires_ms, kept.expires_ms], [expires_ms; 2]);
             assert_eq!(seen.values[0].value_type, value_type);
             assert_eq!(client.get_typed("k").await, Ok(Some(seen.values[0].clone())));
         }

@@ -32,11 +32,12 @@ from .changes import ChangeMethods
 from .conditional import ConditionalWrites
 from .connection import Address, Deadline
 from .errors import PeerageError, RefusedError
+from .process import ProcessLocal
 from .results import Conflict, Siblings, T, Version, Written
 from .search import SearchMethods
 from .tls import Tls, tls_context
 from .transport import Patience, Transport, turn
-from .typed import STRING, TypedValue, sibling_types, type_fields
+from .typed import STRING, TypedValue, restore_bytes, sibling_types, type_fields
 from .wire import (
     IN_SESSION,
     NAMED,
@@ -72,7 +73,7 @@ class _Session:
     def __init__(self, token: str) -> None:
         self.token = token
         #: Each request carries what the one before it has seen, whichever thread asked.
-        self.lock = threading.Lock()
+        self.lock = ProcessLocal(threading.Lock)
 
 
 class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
@@ -84,9 +85,8 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     A request is repeated at another node when it gets no answer. Writes have an id, under which
     nodes carry them out once; what is not known in the end, :class:`OutcomeUnknownError` says.
 
-    Threads may share a client; their requests then wait for one another. A plain ``get`` followed
-    by a ``set`` replaces what *the connection* was shown, so threads that read and then write are
-    better off with a client each, or with contexts. After a fork the child opens its own client.
+    Threads may share a client; their requests then wait for one another. After a fork, parent and
+    child may both go on using it, each over its own connection.
 
     :param host: of the node; 127.0.0.1 unless told otherwise.
     :param port: for clients; 6379 unless told otherwise.
@@ -94,7 +94,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
     :param addresses: (host, port) or "HOST:PORT" of several nodes, instead of host and port.
     :param bucket: of all keys; it must exist. The one called ``default`` else.
     :param level: ``one``, ``sloppy``, ``quorum``, ``strict``, ``all``, ``local``, ``each`` or
-        ``available``; that of the bucket else.
+        ``available``; that of the bucket else, which is ``strict`` unless it was changed.
     :param patience: seconds after which a node that does not answer is passed over.
     :param session: True = no read shows less than what this client has written or was shown before,
         whichever node answers and at whatever level; a token = the same, going on from what another
@@ -129,7 +129,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         elif host is not None or port is not None:
             raise ValueError("give host and port, or addresses, not both")
         elif isinstance(addresses, str):
-            raise ValueError(f"addresses is a list, such as [{addresses!r}]")
+            raise ValueError("addresses is a list, such as ['127.0.0.1:6379']")
         self._patience = Patience(timeout, patience, rounds)
         self._retry_writes = retry_writes
         self._session: Optional[_Session] = None
@@ -159,7 +159,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
 
         :param debug: asks for simulated faults; nodes that were not started for it ignore it.
         :param context: of a read: replaces exactly what that read saw. ``NOTHING_SEEN``: replaces
-            nothing. None: what the last plain read on this connection showed, else everything.
+            nothing. None: replaces every value.
         :param ttl: seconds after which the value ends, to the millisecond. None: it never does.
         :param type: ``hash``, ``set``, ``list``, ``zset`` or ``stream`` stores ``value`` as that
             collection. Such a write needs a majority, and takes no context.
@@ -180,8 +180,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         return TypedValue(self._taken(reply, "value"), reply.fields.get("type", STRING))
 
     def delete(self, key: Data, *, context: Optional[str] = None) -> bool:
-        """Removes ``key``, and says whether it was there. ``context`` as for :meth:`set`, except
-        that None always removes everything that is there."""
+        """Removes ``key``, and says whether it was there. ``context`` as for :meth:`set`."""
         return self._ask("DELETE", key=to_bytes(key), context=context).take("deleted", bool)
 
     def expire(self, key: Data, ttl: Seconds) -> bool:
@@ -251,7 +250,7 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         self._transport.close()
 
     def reconnect(self) -> None:
-        """Closes the connection and opens another one, which has been shown nothing yet."""
+        """Closes the connection and opens another one."""
         self._transport.close()
         self._transport.connect(self._patience)
 
@@ -272,12 +271,15 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         """All values of ``key`` that are current, and the context of having seen them."""
         reply = self._ask("GET", key=to_bytes(key), siblings=True)
         values = reply.take("values", list)
+        times = reply.of(reply.fields.get("expires_ms", [None]), "expires_ms", list)
         return Siblings(
             values=tuple(self._decode(reply.data(raw, "values")) for raw in values),
             context=reply.take("context", str),
             vclock=reply.take("vclock", dict),
             types=sibling_types(reply, len(values)),
             degraded=reply.fields.get("degraded") is True,
+            expires_ms=None if None in times else max(times),
+            linearizable=reply.fields.get("linearizable") is True,
         )
 
     def put(
@@ -295,44 +297,42 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
 
         :param request_id: the id of an earlier try of this very write, to go on with it.
         """
-        reply = self._ask(
-            "SET",
-            key=to_bytes(key),
-            value=to_bytes(value),
-            context=context,
-            debug=debug,
-            ttl=seconds(ttl),
-            request_id=request_id,
-            **type_fields(type),
-        )
-        return Written(
-            context=reply.take("context", str),
-            siblings=reply.of(reply.fields.get("siblings", 1), "siblings", int),
-            acks=sum(reply.take("acks", dict).values()),
-            seq=reply.take("seq", int),
-            debug_ignored=reply.fields.get("debug") == "ignored",
-            degraded=reply.fields.get("degraded") is True,
-        )
+        fields = {"context": context, "debug": debug, "ttl": seconds(ttl), "request_id": request_id}
+        return self._put(key, value, type, **fields)
 
-    def update(self, key: Data, change: Callable[[Tuple[T, ...]], Data]) -> Written:
+    def update(
+        self,
+        key: Data,
+        change: Callable[[Tuple[T, ...]], Data],
+        *,
+        ttl: Optional[Seconds] = None,
+    ) -> Written:
         """Reads all siblings, and replaces exactly those by what ``change`` makes of them.
 
         ``change`` gets no values where the key is absent. What another client writes meanwhile is
         not lost: it stays beside the new value, for the next update to merge.
 
         The key keeps the type of its winner, or that of the sibling which ``change`` returns as it
-        is. A collection is replaced only if nobody has changed it meanwhile; otherwise ``change``
-        is called again, and after ``timeout`` the error is ``condition_failed``.
+        is. A collection, or a key in a bucket that keeps no siblings, is replaced only if nobody
+        has changed it meanwhile; otherwise ``change`` is called again, and after ``timeout`` the
+        error is ``condition_failed``.
+
+        :param ttl: seconds after which the new value ends; ``math.inf``: it never does. None: it
+            ends when the last of the values that were read would have.
         """
+        new_ttl = None if ttl == math.inf else seconds(ttl)
         deadline = Deadline(self._patience.timeout)
         while True:
             seen = self.siblings(key)
             value = to_bytes(change(seen.values))
             kept = [kind for old, kind in zip(seen.values, seen.types) if to_bytes(old) == value]
             kind = (*kept, *seen.types, STRING)[0]
-            if kind == STRING:
-                return self.put(key, value, context=seen.context)
-            written = self.set_if_match(key, value, seen.context, type=kind)
+            # Unlike keep_ttl, this does not make a key permanent that has expired since the read.
+            expiry = {"expires_at_ms": seen.expires_ms if ttl is None else None}
+            if kind == STRING and not seen.linearizable:
+                return self._put(key, value, kind, context=seen.context, ttl=new_ttl, **expiry)
+            condition = {"if_match": seen.context} if seen.values else {"if_absent": True}
+            written = self._set_if(key, value, new_ttl, kind, **condition, **expiry)
             if written is not None:
                 return written
             if deadline.left() == 0:
@@ -448,11 +448,24 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
         deadline = Deadline(self._patience.timeout)
         if self._session is None or command not in IN_SESSION:
             return self._transport.call(Request(command, given), self._patience, deadline)
-        with turn(self._session.lock, deadline):
+        with turn(self._session.lock.get(), deadline):
             request = Request(command, {**given, "session": self._session.token})
             reply = self._transport.call(request, self._patience, deadline)
             self._session.token = reply.take("session", str)
         return reply
+
+    def _put(self, key: Data, value: Data, type: str, **fields: object) -> Written:
+        reply = self._ask(
+            "SET", key=to_bytes(key), value=self._encode(value, type), **fields, **type_fields(type)
+        )
+        return Written(
+            context=reply.take("context", str),
+            siblings=reply.of(reply.fields.get("siblings", 1), "siblings", int),
+            acks=sum(reply.take("acks", dict).values()),
+            seq=reply.take("seq", int),
+            debug_ignored=reply.fields.get("debug") == "ignored",
+            degraded=reply.fields.get("degraded") is True,
+        )
 
     def _pages(self, command: str, fields: Mapping[str, object]) -> Iterator[Reply]:
         cursor = "0"
@@ -477,6 +490,9 @@ class BaseClient(ConditionalWrites[T], SearchMethods[T], ChangeMethods[T]):
             type=fields.get("type", STRING),
         )
 
+    def _encode(self, value: Data, type: str) -> bytes:
+        return to_bytes(value)
+
     def _decode(self, data: bytes) -> T:
         raise NotImplementedError("KVClient and KVBytesClient say what keys and values are")
 
@@ -488,6 +504,9 @@ class KVClient(BaseClient[str]):
     files do in Python (``os.fsdecode``), and mean the same bytes when they are sent again; a
     program that stores such bytes is better off with :class:`KVBytesClient`.
     """
+
+    def _encode(self, value: Data, type: str) -> bytes:
+        return to_bytes(value) if type == STRING else restore_bytes(to_bytes(value))
 
     def _decode(self, data: bytes) -> str:
         return to_text(data)

@@ -80,10 +80,10 @@ class ConditionalWrites(Generic[T]):
         return self._ask("APPEND", key=to_bytes(key), value=to_bytes(suffix)).take("length", int)
 
     def _set_if(
-        self, key: Data, value: Data, ttl: Seconds | None, type: str, **condition: object
+        self, key: Data, value: Data, ttl: Seconds | None, type: str, **more: object
     ) -> Written | None:
-        fields = {"key": to_bytes(key), "value": to_bytes(value), "ttl": seconds(ttl)}
-        reply = self._ask_if("SET", **fields, **type_fields(type), **condition)
+        fields = {"key": to_bytes(key), "value": self._encode(value, type), "ttl": seconds(ttl)}
+        reply = self._ask_if("SET", **fields, **type_fields(type), **more)
         if reply is None:
             return None
         return Written(
@@ -108,6 +108,9 @@ class ConditionalWrites(Generic[T]):
 
     def _ask(self, command: str, **fields: object) -> Reply:
         raise NotImplementedError("BaseClient sends the requests")
+
+    def _encode(self, value: Data, type: str) -> bytes:
+        raise NotImplementedError("BaseClient encodes the values")
 
     def _taken(self, reply: Reply, name: str) -> T:
         raise NotImplementedError("BaseClient decodes the values")

@@ -24,6 +24,7 @@ _CHUNK_BYTES = 64 * 1024
 _GREETING = b'{"cmd":"PING"}\n'
 #: Codes with which a node closes a connection that it has no room for.
 _TURNED_AWAY = ("overloaded", "shutting_down", "tls_required")
+_TOO_MANY = "-ERR max number of clients"
 
 
 class NotSent(Exception):
@@ -43,6 +44,9 @@ class Address(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> Address:
         """HOST:PORT; an IPv6 address in brackets."""
+        if "@" in text or "/" in text:
+            # Not quoted, because a URL may hold a token.
+            raise ValueError("an address is HOST:PORT, not a URL; pass a token as token=")
         host, _, port = text.rpartition(":")
         if not host or not port.isdecimal() or int(port) > 65_535:
             raise ValueError(f"{text!r} is not HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379")
@@ -83,6 +87,9 @@ class Connection:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
                 self._encrypt(tls, deadline)
+            elif token is not None:
+                # A node that requires TLS says so before the token is sent in plaintext.
+                self._greet(deadline, None)
             self._greet(deadline, token)
         except BaseException:
             self.close()
@@ -131,6 +138,9 @@ class Connection:
             raise NotSent(f"connected, but {error}") from error
         said = reply[:300].decode("utf-8", "replace").strip()
         answer = _fields(reply)
+        # Another kind of server may quote the request, and with it the token.
+        if token is not None and not said.startswith(_TOO_MANY) and "ok" not in (answer or {}):
+            raise NotSent("the answer is not that of a Peerage node")
         # A node that has too many clients may say so in Redis' words, which are no JSON.
         if answer is None or answer.get("code") in _TURNED_AWAY:
             raise NotSent(f"turned away: {said}")

@@ -26,6 +26,10 @@ class Siblings(Generic[T]):
     types: Tuple[str, ...] = field(default=(), compare=False)
     #: Whether a read at the level ``available`` was served without a majority.
     degraded: bool = field(default=False, compare=False)
+    #: When the last of the values expires, in ms since 1970; None if one never does.
+    expires_ms: Optional[int] = field(default=None, compare=False)
+    #: Whether the bucket keeps no siblings, so that only compare-and-set spares a concurrent write.
+    linearizable: bool = field(default=False, compare=False)
 
     @property
     def value(self) -> Optional[T]:

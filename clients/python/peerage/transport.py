@@ -31,6 +31,7 @@ from typing import Iterator, List, Optional, Sequence, Set
 from . import authentication
 from .connection import Address, Connection, Deadline, NoReply, NotSent
 from .errors import NO, UNKNOWN, OutcomeUnknownError, PeerageError, UnreachableError
+from .process import ProcessLocal
 from .wire import Reply, Request
 
 #: Pause after the first round that failed, in seconds; it doubles with each further one.
@@ -76,10 +77,19 @@ def turn(lock: threading.Lock, deadline: Deadline) -> Iterator[None]:
         lock.release()
 
 
+class _Channel:
+    """The connection of one process, and the lock that its threads take to use it."""
+
+    def __init__(self) -> None:
+        self.connection: Optional[Connection] = None
+        self.lock = threading.Lock()
+
+
 class Transport:
     """The addresses of a cluster and the connection that is open to one of them.
 
     A lock lets one call through at a time, so that no thread is given the reply of another.
+    After a fork, the child has its own lock and connection.
     """
 
     def __init__(
@@ -94,14 +104,13 @@ class Transport:
         self._token = token
         self._tls = tls
         self._current = 0
-        self._connection: Optional[Connection] = None
-        self._lock = threading.Lock()
+        self._local = ProcessLocal(_Channel)
 
     def connect(self, patience: Patience) -> None:
         """Opens a connection to the first address that takes one, unless one is open."""
         deadline = Deadline(patience.timeout)
         failures: List[PeerageError] = []
-        with turn(self._lock, deadline):
+        with turn(self._local.get().lock, deadline):
             for _ in self.addresses:
                 try:
                     self._connected(patience, deadline)
@@ -115,7 +124,7 @@ class Transport:
 
     def call(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
         """The reply to ``request`` of the first node that carries it out or finds nothing."""
-        with turn(self._lock, deadline):
+        with turn(self._local.get().lock, deadline):
             return self._call(request, patience, deadline)
 
     def fork(self) -> Transport:
@@ -125,7 +134,7 @@ class Transport:
 
     def close(self) -> None:
         """Closes the connection; the next call opens another one."""
-        with self._lock:
+        with self._local.get().lock:
             self._drop()
 
     def _call(self, request: Request, patience: Patience, deadline: Deadline) -> Reply:
@@ -207,13 +216,14 @@ class Transport:
         return reply
 
     def _connected(self, patience: Patience, deadline: Deadline) -> Connection:
-        if self._connection is not None and not self._connection.is_usable():
+        channel = self._local.get()
+        if channel.connection is not None and not channel.connection.is_usable():
             self._drop()
-        if self._connection is None:
+        if channel.connection is None:
             address = self.addresses[self._current]
             until = Deadline(min(patience.per_node, deadline.left()))
-            self._connection = Connection(address, until, self._token, self._tls)
-        return self._connection
+            channel.connection = Connection(address, until, self._token, self._tls)
+        return channel.connection
 
     def _no_reply(self, request: Request, error: NoReply) -> PeerageError:
         failure = self._unreachable(f"{request.command}: {error}")
@@ -237,9 +247,10 @@ class Transport:
         self._current = (self._current + 1) % len(self.addresses)
 
     def _drop(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        channel = self._local.get()
+        if channel.connection is not None:
+            channel.connection.close()
+            channel.connection = None
 
 
 def _node_ms(seconds: float) -> int:
@@ -251,7 +262,7 @@ def _node_ms(seconds: float) -> int:
 def _wait_before_round(pause: float, failures: Sequence[PeerageError]) -> float:
     """As long as the nodes ask for, and not the same for all clients."""
     asked_ms = max(error.retry_after_ms or 0 for error in failures)
-    return max(asked_ms / 1000, pause * random.uniform(0.5, 1.0))
+    return max(asked_ms / 1000, pause * random.SystemRandom().uniform(0.5, 1.0))
 
 
 def _most_telling(failures: Sequence[PeerageError], addresses: Sequence[Address]) -> PeerageError:

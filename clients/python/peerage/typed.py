@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Generic
 
@@ -17,6 +18,10 @@ _FIELDS = {
     "zset": "collection",
     "stream": "collection",
 }
+#: In JSON text: an escaped backslash, a surrogate pair, or the surrogate that stands for one byte.
+_ESCAPE = re.compile(
+    rb"\\\\|\\u[dD][89abAB]..\\u[dD][c-fC-F]..|\\u[dD][cC]([89a-fA-F][0-9a-fA-F])"
+)
 
 
 @dataclass(frozen=True)
@@ -36,6 +41,14 @@ def type_fields(name: str) -> dict[str, str]:
     if name not in _FIELDS:
         raise ValueError(f"type must be {STRING} or one of {', '.join(_FIELDS)}, not {name!r}")
     return {_FIELDS[name]: name}
+
+
+def restore_bytes(text: bytes) -> bytes:
+    """The JSON text of a collection, with each escape of a surrogate as the byte it stands for.
+
+    A text client shows a byte that is not UTF-8 as a surrogate, which ``json.dumps`` escapes.
+    """
+    return _ESCAPE.sub(lambda found: bytes([int(found[1], 16)]) if found[1] else found[0], text)
 
 
 def sibling_types(reply: Reply, count: int) -> tuple[str, ...]:

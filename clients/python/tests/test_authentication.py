@@ -1,6 +1,7 @@
 """Tokens that nodes refuse, against fake nodes."""
 
 import pickle
+import traceback
 
 from peerage import KVClient, RefusedError, UnreachableError
 
@@ -9,6 +10,33 @@ from .test_conditional import WithNodes
 
 GRANTED = {"ok": True, "role": "write"}
 VALUE = {"ok": True, "value": "1"}
+
+
+class Secrecy(WithNodes):
+    def test_no_error_shows_the_token(self):
+        token = "hunter2"
+        quoting = [lambda request: request, f"-ERR unknown command '{token}'\r\n".encode()]
+        attempts = [{"addresses": [self.node(it).address], "token": token} for it in quoting]
+        url = f"redis://default:{token}@127.0.0.1:6379"
+        attempts += [{"host": url}, {"addresses": url}, {"addresses": [f"{url}/0"]}]
+        for options in attempts:
+            try:
+                KVClient(**options)
+            except (UnreachableError, ValueError) as error:
+                self.assertNotIn(token, repr(error) + traceback.format_exc())
+            else:
+                self.fail("the client has connected")
+
+    def test_no_token_is_sent_in_plaintext_to_a_node_that_requires_tls(self):
+        node = self.node()
+        node.greeting = refusal("tls_required")
+        with self.assertRaisesRegex(UnreachableError, "tls_required"):
+            self.client(node, token="hunter2")
+        self.assertEqual(node.asked, [])
+
+    def test_no_repr_shows_the_token(self):
+        client = self.client(self.node(GRANTED), token="hunter2")
+        self.assertNotIn("hunter2", repr([client, vars(client), client.changes()]))
 
 
 class WrongTokens(WithNodes):

@@ -220,6 +220,19 @@ class ConcurrentWriters(Base):
         self.assertEqual(node.asked[1]["value"], "a+b")
         self.assertEqual(node.asked[1]["context"], "S")
 
+    def test_update_keeps_the_last_expiry_unless_it_is_given_another(self):
+        for times, ttl, sent in [
+            ([5, 9], None, {"expires_at_ms": 9}),
+            ([5, None], None, {}),
+            ([5, 9], 60, {"ttl": 60}),
+            ([5, 9], float("inf"), {}),
+        ]:
+            seen = {"values": ["b", "a"], "expires_ms": times, "context": "S", "vclock": {}}
+            node, client = self.play({"ok": True, **seen}, WRITTEN)
+            client.update("cart", "+".join, ttl=ttl)
+            expiry = {name: node.asked[1].get(name) for name in ("expires_at_ms", "ttl")}
+            self.assertEqual(expiry, {"expires_at_ms": None, "ttl": None, **sent})
+
     def test_conflicts_are_walked_page_by_page(self):
         def entry(key):
             versions = [{"value": "x", "dot": "n:1", "written_ms": 5}]

@@ -297,7 +297,6 @@ class Tokens(Base):
         self.assertEqual(self.client(node, token="T").get("a"), "1")
         shown = [asked for asked in node.asked if asked["cmd"] == "AUTH"]
         self.assertEqual(shown, [{"cmd": "AUTH", "token": "T"}] * 2)
-        self.assertEqual(node.greeted, 0)
 
     def test_the_token_of_the_environment_is_shown_where_none_is_given(self):
         node = self.node({"ok": True, "role": "read"})
