@@ -138,26 +138,14 @@ async fn count_keys(shared: &Shared) -> Option<u64> {
     let named = shared.view.borrow().layout.as_ref()?.buckets.by_name();
     let named = named.keys().map(|name| BucketId::named(name));
     let buckets: BTreeSet<BucketId> = named.chain(*databases()).collect();
-    let counts = timeout(COUNT_TIMEOUT, stored(shared, Scope::Node, buckets)).await.ok()??;
+    let counts = timeout(COUNT_TIMEOUT, stored(shared, buckets)).await.ok()??;
     u64::try_from(counts.into_iter().sum::<i64>()).ok()
 }
 
-/// The numbers of the Redis databases of which no reachable member has a key; none if that is not
-/// known. It costs far less than COUNT, which asks for each partition.
-pub(super) async fn empty_databases(shared: &Shared) -> Vec<usize> {
-    let counts = timeout(2 * ANSWER_TIMEOUT, stored(shared, Scope::Cluster, *databases())).await;
-    let counts = counts.ok().flatten().unwrap_or_default().into_iter().enumerate();
-    counts.filter(|&(_, count)| count == 0).map(|(number, _)| number).collect()
-}
-
-/// For each bucket, the sum of the keys that the shards in `scope` store.
-async fn stored(
-    shared: &Shared,
-    scope: Scope,
-    buckets: impl IntoIterator<Item = BucketId>,
-) -> Option<Vec<i64>> {
+/// For each bucket, the sum of the keys that this node's shards store.
+async fn stored(shared: &Shared, buckets: BTreeSet<BucketId>) -> Option<Vec<i64>> {
     let notices = buckets.into_iter().map(Notice::CountKeys).collect();
-    let command = Command::Broadcast(Broadcast::of(scope, notices));
+    let command = Command::Broadcast(Broadcast::of(Scope::Node, notices));
     let request = Box::new(Request::new(Op::Conditional(Box::new(command))));
     let (sender, receiver) = oneshot::channel();
     shared.shards.first()?.post(Mail::Local(request, sender), 0);

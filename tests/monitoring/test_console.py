@@ -58,8 +58,9 @@ class Console(Case):
         self.addCleanup(client.close)
         return client
 
-    def open_key(self, key, bucket="default"):
-        self.open(f"key?bucket={bucket}&key={quote(base64.b64encode(key.encode()))}")
+    def open_key(self, key, bucket="default", node=None):
+        self.browser.get("about:blank")
+        self.open(f"key?bucket={bucket}&key={quote(base64.b64encode(key.encode()))}", node)
         self.see("#key", key)
 
     def fill(self, *texts):
@@ -77,6 +78,12 @@ class Console(Case):
             self.fill(*texts)
         self.find("#confirm").click()
         self.see(".notice", outcome)
+
+    def refuse(self, button, *texts):
+        """Submits an edit that must not be applied, and closes its dialog."""
+        self.submit(button, *texts, outcome="Nothing was applied")
+        self.find("dialog fieldset > .actions:last-child button").click()
+        wait_for("the dialog to close", lambda: not self.texts("dialog"))
 
     def expect_refusals(self, *statuses):
         logged = [entry["message"] for entry in self.browser.get_log("browser")]
@@ -169,12 +176,144 @@ class Console(Case):
         self.find("#merged").clear()
         self.find("#merged").send_keys('["milk","tea"]')
         self.find("#save").click()
-        self.see(".notice", "another write arrived meanwhile")
-        self.assertEqual(values(), ['["jam"]', '["milk","tea"]'])
+        self.see(".notice", "Nothing was applied")
+        self.assertEqual(values(), ['["jam"]', '["milk"]', '["tea"]'])
+        self.browser.refresh()
         self.find(".sibling:last-child button").click()
         self.see(".notice", "The conflict is resolved.")
-        self.assertEqual(values(), ['["jam"]'])
+        self.assertEqual(values(), ['["milk"]'])
         self.assertIn("Peerage-Expires-Ms", self.first.get("/v1/kv/default/cart:42").headers)
+        add_sibling('["tea"]')
+        expiry = self.redis().pexpiretime("cart:42")
+        self.browser.refresh()
+        self.find("#merged").send_keys(" ")
+        self.find("#save").click()
+        self.see(".notice", "The conflict is resolved.")
+        self.assertEqual(self.redis().pexpiretime("cart:42"), expiry)
+
+    def test_a_merged_value_is_shown_and_changed_with_all_its_items(self):
+        def add_sibling(value, ttl):
+            self.first.put("tags/1", value, f"context=&ttl={ttl}&level=all&timeout_ms=30000")
+
+        for node in self.nodes:
+            cli("policy", "set", "tags/", "union", "--addr", node.addr)
+        client = self.redis()
+        add_sibling('["red"]', 7200)
+        add_sibling('["blue"]', 3600)
+        self.open_key("tags/1")
+        self.shoot("merged")
+        self.assertEqual(json.loads(self.texts("pre")[0]), ["red", "blue"])
+        self.assertEqual(self.texts(".sibling :is(button, .badge)"), [])
+        self.find("#edit").click()
+        self.find("dialog textarea").send_keys(" ")
+        self.find("#confirm").click()
+        self.see(".notice", "saved")
+        self.assertEqual(json.loads(client.get("tags/1")), ["red", "blue"])
+        self.assertGreater(client.ttl("tags/1"), 3600)
+        add_sibling('["green"]', 3600)
+        self.refuse("#persist")
+        self.open_key("tags/1")
+        self.submit("#persist", outcome="removed")
+        stored = self.first.get("/v1/kv/default/tags/1?siblings=true").json
+        self.assertEqual(json.loads(*stored["values"]), ["red", "blue", "green"])
+        self.assertNotIn("expires_ms", stored)
+
+    def test_no_edit_of_an_expired_key_succeeds_or_brings_it_back(self):
+        client = self.redis(db=4)
+        client.set("string", "a")
+        client.hset("hash", "a", "1")
+        client.sadd("set", "a")
+        client.rpush("list", "a")
+        client.zadd("zset", {"a": 1})
+        client.xadd("stream", {"a": "1"})
+        for kind in ("string", "hash", "set", "list", "zset", "stream"):
+            client.expire(kind, 3600)
+            self.open_key(kind, "db4")
+            client.pexpire(kind, 1)
+            wait_for("the expiry", lambda kind=kind: not client.exists(kind))
+            edits = [("#edit", "2")] if kind == "string" else [("#add", "2", "2")]
+            if kind != "string":
+                edits.append(("#elements button:last-child",))
+            if kind not in ("string", "stream"):
+                edits.append(("#elements button", "2"))
+            for edit in [*edits, ("#expire", "60"), ("#persist",), ("#delete",)]:
+                self.refuse(*edit)
+            self.assertEqual(client.exists(kind), 0)
+        self.expect_refusals(*[412] * 22)
+
+    def test_a_changed_score_or_a_removed_member_is_not_overwritten(self):
+        client = self.redis(db=5)
+        client.zadd("scores", {"ada": 1})
+        self.open_key("scores", "db5")
+        client.zincrby("scores", 10, "ada")
+        self.refuse("#elements button", "2")
+        self.refuse("#elements button:last-child")
+        self.assertEqual(client.zscore("scores", "ada"), 11)
+        client.sadd("names", "ada", "bob")
+        self.open_key("names", "db5")
+        client.srem("names", "ada")
+        self.refuse("#elements button", "Ada")
+        self.assertEqual(client.smembers("names"), {b"bob"})
+        self.expect_refusals(412, 412, 412)
+
+    def test_a_convergent_bucket_is_edited_but_not_behind_another_write(self):
+        for node in self.nodes:
+            cli("bucket", "set", "db6", "--convergent", "--addr", node.addr)
+        client = self.redis(db=6)
+        client.incrby("visits", 5)
+        client.expire("visits", 3600)
+        self.open_key("visits", "db6")
+        client.incr("visits")
+        self.refuse("#edit", "0")
+        self.refuse("#delete")
+        self.open_key("visits", "db6")
+        self.submit("#edit", "100", outcome="saved")
+        self.assertEqual((client.get("visits"), client.ttl("visits") > 0), (b"100", True))
+        self.submit("#persist", outcome="removed")
+        self.submit("#delete", outcome="The key is deleted")
+
+        client.hset("user", mapping={f"f{at:04}": "x" * 500 for at in range(3000)})
+        self.open_key("user", "db6")
+        field = self.texts("#elements td")[0]
+        client.hset("user", mapping={field: "Ada", "city": "London"})
+        self.refuse("#elements button", "Grace")
+        self.refuse("#elements button:last-child")
+        self.refuse("#add", "city", "Paris")
+        self.submit("#elements tr:nth-child(2) button", "Joan", outcome="saved")
+        self.assertEqual(client.hmget("user", field, "city"), [b"Ada", b"London"])
+        self.submit("#delete", outcome="The key is deleted")
+        self.assertEqual(client.exists("user", "visits"), 0)
+
+    def test_an_edit_keeps_the_bytes_beyond_those_that_the_page_shows(self):
+        client, stored = self.redis(db=7), b"line\r\n\xff" + b"x" * 70_000 + b"end"
+        client.set("string", stored)
+        client.hset("hash", "field", stored)
+        for key, button in (("string", "#edit"), ("hash", "#elements button")):
+            self.open_key(key, "db7")
+            self.find(button).click()
+            self.find("dialog textarea").send_keys("!")
+            self.find("#confirm").click()
+            self.see(".notice", "saved")
+        for edited in (client.get("string"), client.hget("hash", "field")):
+            self.assertEqual(edited.replace(b"!", b""), stored)
+
+    def test_a_node_without_a_majority_calls_nothing_empty(self):
+        first, *others = self.cluster(3)
+        for node in others:
+            node.kill()
+        self.open("keys", first)
+        self.see("#keys .notice", "")
+        self.see("#databases .current", "not counted")
+        self.shoot("unreachable")
+        self.assertNotRegex(self.texts("main")[0], "0 keys|No keys")
+        self.open("conflicts", first)
+        self.see(".notice", "conflicts may be missing")
+        self.open_key("absent", node=first)
+        self.see(".notice", "The key cannot be read")
+        self.open("changes", first)
+        self.see("#feed-status .notice", "changes may be missing")
+        self.browser.get("about:blank")
+        self.assertNotEqual(self.browser.get_log("browser"), [])
 
     def test_siblings_are_kept_and_merged_byte_for_byte(self):
         client = self.redis()
@@ -219,9 +358,9 @@ class Console(Case):
         self.assertEqual(self.find("dialog textarea").get_property("value"), "mine")
         self.shoot("edit-refused")
         self.find("dialog textarea").send_keys(Keys.ESCAPE)
-        self.submit("#delete", outcome="Nothing was applied")
-        self.expect_refusals(412, 412)
-        self.find("#always").send_keys(Keys.ESCAPE)
+        self.refuse("#delete")
+        self.refuse("#persist")
+        self.open_key("doc")
         self.submit("#persist", outcome="removed")
         self.assertEqual(client.ttl("doc"), -1)
         self.find("#expire").click()

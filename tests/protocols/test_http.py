@@ -12,7 +12,7 @@ import openapi_spec_validator
 import redis
 from harness import PATIENCE, cli, wait_for
 from harness.case import ROLES, Case
-from peerage import KVClient, RefusedError
+from peerage import KVBytesClient, KVClient, RefusedError
 
 BATCH = json.dumps({"items": [{"key": "k", "value": "v"}]})
 #: A request for each operation, and the least role that it needs.
@@ -248,6 +248,84 @@ class Operations(Api):
             self.refused(400, "bad_request", *request)
         self.refused(404, "no_bucket", "PATCH", "/v1/kv/nowhere/k", '{"command": "PERSIST"}')
         self.assertEqual([it.decode() for it in self.redis.lrange("jobs", 0, -1)], model)
+
+    def test_a_patch_depends_on_a_score_a_member_the_expiry_or_the_existence_of_the_key(self):
+        def patch(key, command, *arguments, headers=None, **more):
+            body = json.dumps({"command": command, "arguments": arguments, **more})
+            return "PATCH", f"/v1/kv/default/{key}", body, headers
+
+        present, absent = {"If-Match": "*"}, {"If-None-Match": "*"}
+        self.refused(412, "condition_failed", *patch("ranks", "ZADD", "1", "a", headers=present))
+        self.call(200, *patch("ranks", "ZADD", "1", "a", headers=absent))
+        self.refused(412, "condition_failed", *patch("ranks", "ZADD", "2", "a", headers=absent))
+        self.refused(400, "not_supported", *patch("ranks", "ZREM", "a", headers={"If-Match": "x"}))
+        for score in ["0.1", "1e21", "5e-324", "inf", "-inf", "1e17", "-0", "7"]:
+            shown = self.call(200, "GET", "/v1/kv/default/ranks").json["a"]
+            self.refused(412, "condition_failed", *patch("ranks", "ZREM", "a", if_value=score))
+            self.call(200, *patch("ranks", "ZADD", score, "a", if_value=shown))
+        self.call(200, *patch("ranks", "PEXPIRE", "3600000", if_value="-1"))
+        self.refused(412, "condition_failed", *patch("ranks", "PERSIST", if_value="-1"))
+        self.call(200, *patch("ranks", "PERSIST", if_value=str(self.redis.pexpiretime("ranks"))))
+        self.assertEqual((self.redis.zscore("ranks", "a"), self.redis.ttl("ranks")), (7, -1))
+        self.redis.sadd("tags", "a", "b")
+        self.assertEqual(self.call(200, *patch("tags", "SRENAME", "a", "b")).json, {"result": 0})
+        self.assertEqual(self.call(200, *patch("tags", "SRENAME", "a", "c")).json, {"result": 1})
+        self.refused(412, "condition_failed", *patch("tags", "SRENAME", "a", "d"))
+        self.assertEqual(self.redis.smembers("tags"), {b"b", b"c"})
+
+    def test_a_write_with_a_context_or_a_condition_keeps_the_expiry(self):
+        key, at_ms = "/v1/kv/default/basket", 4_000_000_000_123
+        tag = self.call(204, "PUT", f"{key}?expires_at_ms={at_ms}", "tea").headers["ETag"]
+        self.call(204, "PUT", f"{key}?keep_ttl=true&context={tag[1:-1]}", "milk", node=1)
+        context, values = self.redis.execute_command("KV.GET", "basket")
+        self.assertEqual((values, self.redis.pexpiretime("basket")), ([b"milk"], at_ms))
+        self.redis.execute_command("KV.PUT", "basket", "jam", "CONTEXT", context, "KEEPTTL")
+        self.call(204, "PUT", f"{key}?keep_ttl=true", "oats", {"If-Match": "*"}, node=2)
+        # The first list is large enough to be stored in pages.
+        for elements in (["x" * 100] * 200, ["rice"]):
+            self.call(204, "PUT", f"{key}?keep_ttl=true&type=list", json.dumps(elements))
+        self.refused(400, "bad_request", "PUT", f"{key}?keep_ttl=true&ttl=5", "v")
+        self.assertEqual(self.redis.lrange("basket", 0, -1), [b"rice"])
+        self.assertEqual(self.redis.pexpiretime("basket"), at_ms)
+
+    def test_a_python_update_keeps_the_expiry_and_every_byte(self):
+        awkward = bytes(range(256)) + rb"\udc80" + "\U0001f480".encode() + b"\xed\xb2\x80"
+        self.redis.hset("up:hash", awkward, awkward)
+        self.redis.sadd("up:set", awkward)
+        self.redis.rpush("up:list", awkward)
+        self.redis.zadd("up:zset", {awkward: 0.1})
+        self.redis.xadd("up:stream", {awkward: awkward})
+        node = ("127.0.0.1", self.nodes[0].port, PATIENCE)
+        client, raw = (it(*node, patience=PATIENCE) for it in (KVClient, KVBytesClient))
+        with client, raw:
+            for key in client.keys(prefix="up:"):
+                self.redis.expire(key, 3600)
+                before = (raw.get_typed(key), self.redis.pexpiretime(key))
+                client.update(key, lambda values: json.loads(values[0]))
+                client.update(key, lambda values: json.dumps(json.loads(values[0])))
+                with self.assertRaisesRegex(RefusedError, "lone surrogate"):
+                    raw.update(key, lambda it: json.loads(it[0].decode(errors="surrogateescape")))
+                self.assertEqual((raw.get_typed(key), self.redis.pexpiretime(key)), before)
+
+            client.set("up:cart", "tea", ttl=3600)
+            client.update("up:cart", lambda values: values[0] + ",milk")
+            self.assertGreater(self.redis.ttl("up:cart"), 0)
+
+    def test_a_python_update_loses_no_write_where_no_siblings_are_kept(self):
+        self.call(204, "PATCH", "/v1/buckets/db8", '{"linearizable": true}')
+        for node in self.nodes:
+            wait_for("the policy", lambda it=node: '"db8"' in it.get("/v1/buckets").body.decode())
+        port = self.nodes[0].port
+        with KVClient("127.0.0.1", port, PATIENCE, patience=PATIENCE, bucket="db8") as client:
+            concurrent = ["tea", "jam"]
+
+            def add_milk(values):
+                if concurrent:
+                    client.append("cart", concurrent.pop())
+                return "".join(values) + "milk"
+
+            client.update("cart", add_milk)
+            self.assertEqual(client.get("cart"), "jamteamilk")
 
     def test_databases_and_the_usage_of_every_member_are_listed(self):
         def usage():

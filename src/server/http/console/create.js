@@ -2,12 +2,13 @@
 
 import { keyApi, keyLink } from "./api.js";
 import { h, show } from "./dom.js";
-import { ask, editor } from "./editor.js";
+import { ask, editor, expect } from "./editor.js";
 import { TYPES, newElement } from "./elements.js";
 
 const STRING = {
   inputs: [["Value", 6]],
-  add: ({ api, isOrdered }, [value]) => api.put(value, {}, isOrdered && { "If-None-Match": "*" }),
+  add: ({ api, isOrdered, context }, [value], headers) =>
+    api.put(value, isOrdered ? {} : { context }, headers),
 };
 
 export function createKey(root, { bucket, isOrdered }) {
@@ -24,9 +25,9 @@ export function createKey(root, { bucket, isOrdered }) {
   async function write() {
     const [key, words] = [name.read(), element.read()];
     const api = keyApi(bucket, key);
-    const { values } = await api.get("kv", { siblings: true, summarize: true });
-    if (values.length > 0) throw new Error("this key exists already");
-    await kind().add({ api, isOrdered }, words);
+    const { values, context } = await api.siblings();
+    expect(values.length === 0, "this key exists already");
+    await kind().add({ api, isOrdered, context }, words, isOrdered && { "If-None-Match": "*" });
     location.hash = keyLink(bucket, key);
   }
   showBoxes();

@@ -3,6 +3,8 @@
 import { bytesOf, escaped, formattedJson, isPlain, textOf, unescaped } from "./bytes.js";
 import { h, notice, show } from "./dom.js";
 
+const CHANGED = "condition_failed";
+
 /**
  * A text box whose `read` returns bytes. Those that a text box would hide or alter, such as binary
  * data and carriage returns, are edited as escapes. With one row, it is for a name.
@@ -60,12 +62,22 @@ export function editor(label, original = "", { rows = 1, id } = {}) {
   return { element, read, isChanged };
 }
 
+/** Ends a write of which nothing was applied, unless `isDone`. */
+export function expect(isDone, why) {
+  if (!isDone) throw new Error(why);
+}
+
+/** Ends a write as the node does when its condition fails, unless `isUnchanged`. */
+export function expectUnchanged(isUnchanged) {
+  if (!isUnchanged) throw Object.assign(new Error("the key has changed"), { code: CHANGED });
+}
+
 /** What to tell the user about a write that failed. */
 export function failure(error) {
-  const cause = error.code === "condition_failed"
-    ? "Somebody has changed the key since this page read it; reload the page"
+  const cause = error.code === CHANGED
+    ? "The key has changed or expired since this page read it; reload the page"
     : `${error.message[0].toUpperCase()}${error.message.slice(1).replace(/\.$/, "")}`;
-  return notice("bad", `${cause}. ${error.outcome === "unknown"
+  return notice("bad", `${cause}. ${error.outcome === "unknown" && !error.wasRead
     ? "The change may have been applied; reload the page to see." : "Nothing was applied."}`);
 }
 

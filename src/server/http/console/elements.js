@@ -1,11 +1,13 @@
 // The elements of hashes, sets, lists, sorted sets and streams: a table, and the edits of one.
 //
 // An edit changes one element with a Redis command. The collection is never written back whole, so
-// it keeps its type, its expiry, and what others have changed meanwhile.
+// it keeps its type, its expiry, and what others have changed meanwhile. An edit is refused if its
+// element has changed or the key is gone. The node checks that in the same step; a convergent
+// bucket cannot, so there the page checks just before.
 
 import { bytesOf, clipped, escaped, printable } from "./bytes.js";
 import { h, paged } from "./dom.js";
-import { ask, editor } from "./editor.js";
+import { ask, editor, expect, expectUnchanged } from "./editor.js";
 
 const CELL_CHARACTERS = 2000;
 
@@ -20,14 +22,13 @@ const name = (bytes) =>
 
 const value = (bytes) => h("span", { class: "preview" }, printable(bytes, CELL_CHARACTERS));
 
-function expect(isDone, why) {
-  if (!isDone) throw new Error(why);
-}
+const HAS_MEMBER = "the set has this member already";
 
 /**
  * For each type: how its JSON becomes elements, their cells, and its commands. `inputs` are the
  * label and height of each box for a new element, and `edited` gives the box for an existing one.
- * A convergent bucket has no conditional writes, so there `isOrdered` is false.
+ * A convergent bucket has no conditional writes, so there `isOrdered` is false. `add` sends its
+ * `headers`, which say whether the key must exist, and `remove` returns how many it has removed.
  */
 export const TYPES = {
   hash: {
@@ -36,14 +37,14 @@ export const TYPES = {
     parse: pairs,
     cells: ([field, text]) => [name(field), value(text)],
     inputs: [["Field", 1], ["Value", 6]],
-    add: async ({ api, isOrdered }, words) => (isOrdered
-      ? expect(await api.run("HSETNX", words), "the hash has this field already")
+    add: async ({ api, isOrdered }, words, headers) => (isOrdered
+      ? expect(await api.run("HSETNX", words, { headers }), "the hash has this field already")
       : api.run("HSET", words)),
     edited: ([, text]) => editor("Value", text, { rows: 10 }),
     change: ({ api, isOrdered }, [field, old], text) =>
-      api.run("HSET", [field, text], isOrdered ? old : undefined),
+      api.run("HSET", [field, text], isOrdered ? { old } : {}),
     remove: ({ api, isOrdered }, [field, old]) =>
-      api.run("HDEL", [field], isOrdered ? old : undefined),
+      api.run("HDEL", [field], isOrdered ? { old } : {}),
   },
   set: {
     noun: "member",
@@ -51,10 +52,11 @@ export const TYPES = {
     parse: (json) => strings(json).map((member) => [member]),
     cells: ([member]) => [name(member)],
     inputs: [["Member", 1]],
-    add: async ({ api }, words) =>
-      expect(await api.run("SADD", words), "the set has this member already"),
+    add: async ({ api }, words, headers) =>
+      expect(await api.run("SADD", words, { headers }), HAS_MEMBER),
     edited: ([member]) => editor("Member", member),
     async change(key, [old], member) {
+      if (key.isOrdered) return expect(await key.api.run("SRENAME", [old, member]), HAS_MEMBER);
       await this.add(key, [member]);
       await key.api.run("SREM", [old]).catch((error) => {
         const message = `the new member was added, but the old one may remain: ${error.message}`;
@@ -69,10 +71,10 @@ export const TYPES = {
     parse: (json, first) => strings(json).map((text, index) => [String(first + index), text]),
     cells: ([index, text]) => [index, value(text)],
     inputs: [["Element, added at the end", 6]],
-    add: ({ api }, words) => api.run("RPUSH", words),
+    add: ({ api }, words, headers) => api.run("RPUSH", words, { headers }),
     edited: ([, text]) => editor("Element", text, { rows: 10 }),
-    change: ({ api }, [index, old], text) => api.run("LSET", [index, text], old),
-    remove: ({ api }, [index, old]) => api.run("LDEL", [index], old),
+    change: ({ api }, [index, old], text) => api.run("LSET", [index, text], { old }),
+    remove: ({ api }, [index, old]) => api.run("LDEL", [index], { old }),
   },
   zset: {
     noun: "member",
@@ -80,13 +82,11 @@ export const TYPES = {
     parse: pairs,
     cells: ([member, score]) => [name(member), score],
     inputs: [["Member", 1], ["Score", 1]],
-    add: async ({ api }, [member, score]) =>
-      expect(await api.run("ZADD", ["NX", score, member]), "the set has this member already"),
+    add: async ({ api }, [member, score], headers) =>
+      expect(await api.run("ZADD", ["NX", score, member], { headers }), HAS_MEMBER),
     edited: ([, score]) => editor("Score", score),
-    change: async ({ api }, [member], score) => expect(
-      await api.run("ZADD", ["XX", "CH", score, member]),
-      "the member is gone, or has this score already"),
-    remove: ({ api }, [member]) => api.run("ZREM", [member]),
+    change: ({ api }, [member, old], score) => api.run("ZADD", [score, member], { old }),
+    remove: ({ api }, [member, old]) => api.run("ZREM", [member], { old }),
   },
   stream: {
     noun: "entry",
@@ -96,7 +96,7 @@ export const TYPES = {
       && h("div", { class: "pair" }, name(field), value(words[index + 1])))],
     inputs: [["Field", 1], ["Value", 3]],
     repeatsInputs: true,
-    add: ({ api }, words) => api.run("XADD", ["*", ...words]),
+    add: ({ api }, words, headers) => api.run("XADD", ["*", ...words], { headers }),
     remove: ({ api }, [id]) => api.run("XDEL", [id]),
   },
 };
@@ -161,30 +161,69 @@ export async function elementsView(key, type, json) {
   table];
 }
 
+/** The element of a hash or set that has this name now, if any. It fails if the key is gone. */
+async function findStored({ api }, kind, wanted) {
+  const find = (json) => kind.parse(atob(json)).find(([it]) => it === wanted);
+  const { values: [json], type } = await api.siblings();
+  expectUnchanged(TYPES[type] === kind);
+  if (atob(json) !== "null") return find(json);
+  let cursor;
+  do {
+    const part = await api.get("part", { cursor });
+    expectUnchanged(part.type === type);
+    const found = find(part.value);
+    if (found) return found;
+    cursor = part.cursor;
+  } while (cursor !== undefined);
+  return undefined;
+}
+
+/** Stands in for the condition of an edit in a convergent bucket. */
+async function checkStored(key, kind, element) {
+  if (key.isOrdered) return;
+  const stored = await findStored(key, kind, element[0]);
+  expectUnchanged(stored?.every((it, index) => it === element[index]));
+}
+
 function add(key, kind) {
   const { body, read, isChanged } = newElement(kind);
+  async function run() {
+    const words = read();
+    expect(key.isOrdered || !await findStored(key, kind, words[0]),
+      `this ${kind.noun} exists already`);
+    // Redis would create a key that has expired again, without its expiry.
+    await kind.add(key, words, key.isOrdered && { "If-Match": "*" });
+  }
   ask(key.root, { title: `Add ${kind.noun}`, body, verb: "Add", isReady: isChanged,
-    write: () => key.apply(kind.add(key, read()), `The ${kind.noun} is added.`) });
+    write: () => key.apply(run(), `The ${kind.noun} is added.`, 1) });
 }
 
 function change(key, kind, element) {
   const box = kind.edited(element);
+  async function run() {
+    await checkStored(key, kind, element);
+    await kind.change(key, element, box.read());
+  }
   ask(key.root, {
     title: `Edit ${kind.noun}`,
     body: [kind.headings.length > 1 && h("p", {}, `${kind.headings[0]} `, name(element[0])),
       box.element],
     verb: "Save",
     isReady: box.isChanged,
-    write: () => key.apply(kind.change(key, element, box.read()), `The ${kind.noun} is saved.`),
+    write: () => key.apply(run(), `The ${kind.noun} is saved.`, 1),
   });
 }
 
 function remove(key, kind, element) {
+  async function run() {
+    await checkStored(key, kind, element);
+    expectUnchanged(await kind.remove(key, element));
+  }
   ask(key.root, {
     title: `Remove this ${kind.noun}?`,
     body: kind.cells(element).map((cell) => h("p", { class: "excerpt" }, cell)),
     verb: "Remove",
     isDestructive: true,
-    write: () => key.apply(kind.remove(key, element), `The ${kind.noun} is removed.`),
+    write: () => key.apply(run(), `The ${kind.noun} is removed.`),
   });
 }

@@ -6,7 +6,7 @@
 import { keyApi, keysLink } from "./api.js";
 import { bytesOf, formattedJson, isPlain, keyName, printable, textOf } from "./bytes.js";
 import { badge, card, counted, empty, h, notice, show, size, table, time } from "./dom.js";
-import { ask, editor, failure } from "./editor.js";
+import { ask, editor, expect, expectUnchanged, failure } from "./editor.js";
 import { elementsView } from "./elements.js";
 
 const SHOWN_CHARACTERS = 65536;
@@ -18,31 +18,55 @@ const STATES = {
   no_answer: ["bad", "no answer"],
 };
 
-export async function keyPage(root, visit, message = null) {
+/** After a write, `done` has its `text`, and the `count` of values that it should have left. */
+export async function keyPage(root, visit, done = null) {
   const { bucket, parameters, mayWrite, isOrdered } = visit;
   const name = atob(parameters.get("key") ?? "");
   const api = keyApi(bucket, name);
   // The replicas come first, because the read repairs any that differ.
   const explained = await api.get("explain");
-  const read = await api.get("kv", { siblings: true, summarize: true })
-    .catch((error) => ({ error, values: [] }));
+  const read = await api.siblings().catch((error) => ({ error, values: [] }));
   const values = valuesOf(read);
-  const reload = (outcome) => keyPage(root, visit, outcome).catch(visit.restart);
-  const key = {
-    root, api, name, mayWrite, isOrdered, reload, context: read.context,
-    ifUnchanged: isOrdered && { "If-Match": `"${read.context}"` },
-    apply: (write, text) => write.then(() => reload(notice("good", text))),
-  };
+  // What the buttons act on. Siblings have no such value, unless a rule merges them.
+  const value = read.merged !== undefined ? mergedValue(read, values)
+    : values.length === 1 ? values[0] : undefined;
+  const apply = (write, text, count) =>
+    write.then(() => keyPage(root, visit, { text, count }).catch(visit.restart));
+  const key = { root, api, name, mayWrite, isOrdered, read, apply };
   const content = read.error ? notice("bad", `The key cannot be read: ${read.error.message}.`)
-    : values.length > 1 ? siblingsCard(key, values) : await valueCard(key, values[0]);
+    : value || values.length === 0 ? await valueCard(key, value) : siblingsCard(key, values);
   show(root,
     h("div", { class: "title" },
       h("div", {},
         h("h1", { id: "key", class: "key" }, keyName(name)),
         h("p", { class: "subtitle" }, "Bucket ", h("a", { href: keysLink(bucket) }, bucket),
           ` \u00b7 partition ${explained.partition} \u00b7 slot ${explained.slot}`)),
-      mayWrite && values.length > 0 && keyButtons(key, values)),
-    message, content, replicasCard(explained));
+      mayWrite && values.length > 0 && keyButtons(key, value)),
+    done && outcomeNotice(done, read), content,
+    read.merged !== undefined && mergedCard(values), replicasCard(explained));
+}
+
+function outcomeNotice({ text, count }, { error, values }) {
+  if (error || count === undefined || count === values.length) return notice("good", text);
+  return notice("warn", values.length === 0
+    ? "The write was applied, but the key has expired or was deleted meanwhile."
+    : "The write was applied, but another write arrived meanwhile.");
+}
+
+/**
+ * The parameters and headers of a write that replaces just what this page has read. It reads the
+ * key again, because a condition misses that one sibling has expired. A convergent bucket has no
+ * conditions; there the context spares a write that arrives after this check.
+ */
+async function onlyAsRead({ api, read, isOrdered }) {
+  const [before, now] = [read, await api.siblings()].map((it) => JSON.stringify(valuesOf(it)));
+  expectUnchanged(before === now);
+  return isOrdered ? [{}, { "If-Match": `"${read.context}"` }] : [{ context: read.context }, {}];
+}
+
+async function replace(key, bytes, parameters) {
+  const [context, headers] = await onlyAsRead(key);
+  await key.api.put(bytes, { ...parameters, ...context }, headers);
 }
 
 /** A collection that is too large to be read at once has null for its `bytes`. */
@@ -53,20 +77,34 @@ function valuesOf({ values, expires_ms: expiries, type, types, length, bytes: to
     const amount = !isLeftOut ? size(bytes.length)
       : index === 0 && `${counted(length, "element")} \u00b7 ${size(total)}`;
     const expiresMs = expiries?.[index] ?? undefined;
-    const facts = [own, amount, expiresMs && `expires ${time(expiresMs)}`];
     return { type: own, bytes: isLeftOut ? null : bytes, expiresMs,
-      facts: facts.filter(Boolean).join(" \u00b7 ") };
+      facts: factsOf([own, amount], expiresMs) };
   });
 }
 
-function keyButtons(key, [winner, ...others]) {
-  const button = (id, text, action) =>
-    h("button", { id, onclick: () => action(key, winner) }, text);
+const factsOf = (facts, expiresMs) =>
+  [...facts, expiresMs && `expires ${time(expiresMs)}`].filter(Boolean).join(" \u00b7 ");
+
+/** When the last of the values expires; undefined if one never does. */
+function lastExpiryMs(values) {
+  const times = values.map((value) => value.expiresMs);
+  return times.includes(undefined) ? undefined : Math.max(...times);
+}
+
+/** What a merge rule makes of the siblings, and a plain read returns. */
+function mergedValue({ merged }, values) {
+  const [bytes, expiresMs] = [atob(merged), lastExpiryMs(values)];
+  return { type: "string", bytes, expiresMs,
+    facts: factsOf(["string", size(bytes.length), "merged by a rule"], expiresMs) };
+}
+
+function keyButtons(key, value) {
+  const button = (id, text, action) => h("button", { id, onclick: () => action(key, value) }, text);
   return h("div", { class: "actions" },
-    others.length === 0 && [
-      winner.type === "string" && button("edit", "Edit", editString),
+    value && [
+      value.type === "string" && button("edit", "Edit", editString),
       key.isOrdered && button("expire", "Set expiry", expire),
-      winner.expiresMs !== undefined && button("persist", "Remove expiry", persist)],
+      value.expiresMs !== undefined && button("persist", "Remove expiry", persist)],
     button("delete", "Delete", deleteKey));
 }
 
@@ -91,57 +129,70 @@ function stringView(bytes) {
 
 function editString(key, { bytes, expiresMs }) {
   const box = editor("Value", bytes, { rows: 14 });
-  const write = () => key.apply(
-    key.api.put(box.read(), { expires_at_ms: expiresMs }, key.ifUnchanged), "The value is saved.");
+  const write = () =>
+    key.apply(replace(key, box.read(), { expires_at_ms: expiresMs }), "The value is saved.", 1);
   ask(key.root, { title: "Edit value", verb: "Save", isReady: box.isChanged, write,
     body: [box.element, expiresMs && h("small", {}, `It still expires ${time(expiresMs)}.`)] });
 }
 
-function expire(key) {
+/** Lets the key expire in `ms`, or without it never. */
+async function changeExpiry(key, { type, bytes, expiresMs }, ms) {
+  // PEXPIRE and PERSIST would reach only one of the siblings in a merged value.
+  if (type === "string" && key.isOrdered) return replace(key, bytes, { ttl: ms && ms / 1000 });
+  if (!key.isOrdered) {
+    expectUnchanged(valuesOf(await key.api.siblings())[0]?.expiresMs === expiresMs);
+  }
+  const [command, ...words] = ms ? ["PEXPIRE", String(ms)] : ["PERSIST"];
+  const condition = key.isOrdered ? { old: String(expiresMs ?? -1) } : {};
+  expectUnchanged(await key.api.run(command, words, condition));
+}
+
+function expire(key, value) {
   const amount = h("input", { type: "number", step: "any", "aria-label": "Time to live" });
   const unit = h("select", { "aria-label": "Unit" },
     Object.keys(UNITS_MS).map((it) => h("option", {}, it)));
   const ms = () => Math.round(amount.valueAsNumber * UNITS_MS[unit.value]);
-  async function run() {
-    if (!await key.api.run("PEXPIRE", [String(ms())])) throw new Error("the key is gone");
-  }
   ask(key.root, { title: "Set expiry", verb: "Set expiry",
     body: h("div", { class: "actions" }, "Delete the key in", amount, unit),
     // Redis would delete the key at once for a time of 0 or less.
     isReady: () => ms() >= 1 && Number.isSafeInteger(ms()),
-    write: () => key.apply(run(), "The expiry is set.") });
+    write: () => key.apply(changeExpiry(key, value, ms()), "The expiry is set.") });
 }
 
-function persist(key) {
+function persist(key, value) {
   ask(key.root, { title: "Remove the expiry?", verb: "Remove expiry",
     body: h("p", {}, "The key will stay until it is deleted."),
-    write: () => key.apply(key.api.run("PERSIST"), "The expiry is removed.") });
+    write: () => key.apply(changeExpiry(key, value), "The expiry is removed.", 1) });
 }
 
 function deleteKey(key) {
   const always = h("input", { id: "always", type: "checkbox" });
+  async function run() {
+    const condition = always.checked ? [] : await onlyAsRead(key);
+    expect(await key.api.delete(...condition), "the key is gone already");
+  }
   ask(key.root, { title: "Delete this key?", verb: "Delete", isDestructive: true,
-    body: [h("p", { class: "key excerpt" }, keyName(key.name)), key.isOrdered
-      && h("label", { class: "option" }, always, "Even if it has changed since this page read it")],
-    write: () =>
-      key.apply(key.api.delete(!always.checked && key.ifUnchanged), "The key is deleted."),
-  });
+    body: [h("p", { class: "key excerpt" }, keyName(key.name)),
+      h("label", { class: "option" }, always, "Even if it has changed since this page read it")],
+    write: () => key.apply(run(), "The key is deleted.", 0) });
+}
+
+/** None of these siblings wins, and keeping one would lose what the others add. */
+function mergedCard(values) {
+  const siblings = values.map((value) => h("div", { class: "sibling" },
+    h("div", { class: "actions" }, h("small", {}, value.facts)), stringView(value.bytes)));
+  return card(counted(values.length, "concurrent value"),
+    "a plain read merges them into the value above", h("div", { class: "siblings" }, siblings));
 }
 
 function siblingsCard(key, values) {
   const areStrings = values.every((value) => value.type === "string");
   const [outcome, fields] = [h("div"), h("fieldset")];
-  // The context replaces the values on this page and keeps later ones. A collection cannot be
-  // written with one, so then the key must be unchanged.
-  async function resolve(read, { type, expiresMs } = {}) {
+  async function resolve(read, { type, expiresMs }) {
     fields.disabled = true;
     try {
-      const response = await (areStrings
-        ? key.api.put(read(), { context: key.context, expires_at_ms: expiresMs })
-        : key.api.put(read(), { type, expires_at_ms: expiresMs }, key.ifUnchanged));
-      await key.reload(response.headers.has("Peerage-Siblings")
-        ? notice("warn", "Saved, but another write arrived meanwhile.")
-        : notice("good", "The conflict is resolved."));
+      const write = replace(key, read(), { type, expires_at_ms: expiresMs });
+      await key.apply(write, "The conflict is resolved.", 1);
     } catch (error) {
       show(outcome, failure(error));
       fields.disabled = false;
@@ -157,7 +208,7 @@ function siblingsCard(key, values) {
       : stringView(value.bytes)));
   show(fields, h("div", { class: "siblings" }, siblings),
     !key.mayWrite ? empty("Resolving them needs a token with the write role.")
-      : areStrings && mergeForm(values[0].bytes, resolve),
+      : areStrings && mergeForm(values, resolve),
     values[0].type !== "string"
       && empty(`The next write to this ${values[0].type} keeps the winner and drops the others.`),
     outcome);
@@ -166,16 +217,18 @@ function siblingsCard(key, values) {
 }
 
 /** It starts from the winner, and saves nothing until the user has changed that. */
-function mergeForm(winner, resolve) {
-  const box = editor("Merged value", winner, { rows: 3, id: "merged" });
+function mergeForm(values, resolve) {
+  const box = editor("Merged value", values[0].bytes, { rows: 3, id: "merged" });
+  const expiresMs = lastExpiryMs(values);
   const save = h("button",
-    { id: "save", class: "primary", disabled: "", onclick: () => resolve(box.read) },
+    { id: "save", class: "primary", disabled: "", onclick: () => resolve(box.read, { expiresMs }) },
     "Save merged value");
   const oninput = () => {
     save.disabled = !box.isChanged();
   };
+  const expiry = expiresMs ? `expires ${time(expiresMs)}` : "does not expire";
   return h("div", { oninput }, box.element, h("div", { class: "actions" }, save,
-    h("small", {}, "It replaces all of the values above, and does not expire.")));
+    h("small", {}, `It replaces all of the values above, and ${expiry}.`)));
 }
 
 function replicasCard({ replicas, versions }) {

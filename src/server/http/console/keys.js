@@ -1,6 +1,6 @@
 // The lists of keys: search results, a bucket's keys, and the keys that have siblings.
 
-import { get, keyLink, keysLink } from "./api.js";
+import { get, hasMajority, keyLink, keysLink } from "./api.js";
 import { bytesOf, keyName, printable } from "./bytes.js";
 import { createKey } from "./create.js";
 import { card, counted, empty, h, notice, paged, show, table } from "./dom.js";
@@ -58,9 +58,13 @@ export async function keysPage(root, visit) {
 
 export async function conflictsPage(root, { bucket }) {
   const keys = h("div", { id: "conflicts" });
+  // The list comes from one replica of each partition, which may be cut off from the others.
+  const isComplete = await hasMajority(bucket);
+  const nothing = isComplete ? "No conflicts." : "Those that answer have none.";
   show(root, h("h1", {}, `Conflicts in ${bucket}`),
+    !isComplete && notice("warn", "Too few replicas answer, so conflicts may be missing."),
     card("Keys with siblings", "written concurrently; open one to resolve it", keys));
-  await paged(keys, ["Key", "Siblings", "Winner"], "No conflicts.", async (cursor, limit) => {
+  await paged(keys, ["Key", "Siblings", "Newest value"], nothing, async (cursor, limit) => {
     const page = await get("v1/conflicts", { bucket, cursor, limit, ...LISTED });
     const row = ({ key, siblings }) =>
       [link(bucket, key), String(siblings.length), preview(siblings[0])];
@@ -76,7 +80,7 @@ async function listDatabases(element, bucket) {
     show(element, databases.filter(isShown).map(({ name, number: index, keys }) => h("a",
       { href: keysLink(name), class: name === bucket && "current",
         title: index !== null && `Redis database ${index}` },
-      h("b", {}, name), keys !== null && h("small", {}, counted(keys, "key")))));
+      h("b", {}, name), h("small", {}, keys === null ? "not counted" : counted(keys, "key")))));
   } catch (error) {
     show(element, notice("warn", `The databases cannot be listed: ${error.message}.`));
   }
@@ -125,7 +129,8 @@ async function searchValues(element, { bucket, parameters, isIndexed }, query) {
           h("b", {}, `${field}: `),
           values.slice(0, COUNTS_SHOWN).map((it) => `${it.value} (${it.count})`).join(", "),
           values.length > COUNTS_SHOWN && ", ...")),
-        rows.length === 0 ? empty("No value matches.") : table(["Key", "Match"], rows),
+        rows.length > 0 ? table(["Key", "Match"], rows)
+          : !found.partial && !unembedded && empty("No value matches."),
         found.total > rows.length && empty(`${rows.length} of ${counted(found.total, "value")}.`),
         cursor !== undefined
           && h("button", { id: "more-hits", onclick: (event) => {

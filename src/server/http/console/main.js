@@ -97,5 +97,10 @@ signOut.addEventListener("click", () => {
   setToken(null);
   route();
 });
+addEventListener("degraded", () => {
+  if (main.querySelector("#degraded")) return;
+  main.prepend(h("div", { id: "degraded" }, notice("warn",
+    "This node has answered without a majority, so keys and recent changes may be missing.")));
+});
 addEventListener("hashchange", route);
 route();

@@ -20,7 +20,6 @@ use super::parameters::{Encoding, Level, NoFields, Parameters};
 use crate::http::buffers::BATCH_VALUES;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
-use crate::usage;
 
 /// The longest body of a policy change, in bytes.
 const POLICY_BYTES_MAX: usize = 4_096;
@@ -287,7 +286,7 @@ struct Database {
     name: String,
     /// The number that Redis clients select it by, if it has one.
     number: Option<usize>,
-    /// Its keys, by one replica of each partition; null if they could not be counted.
+    /// Its keys; null if a majority of some partition did not answer.
     keys: Option<u64>,
 }
 
@@ -394,15 +393,15 @@ pub(super) async fn databases(
     let numbered: Vec<String> = std::iter::once("default".to_owned()).chain(numbered).collect();
     let others = buckets.into_iter().map(|it| it.name).filter(|name| !numbered.contains(name));
     let names: Vec<String> = numbered.iter().cloned().chain(others).collect();
-    let empty = usage::empty_databases(&caller.shared).await;
     let (mut databases, mut is_available) = (Vec::new(), true);
     for (index, name) in names.into_iter().enumerate() {
         if caller.scope().is_some_and(|scope| !scope.has_bucket(BucketId::named(&name))) {
             continue;
         }
-        let mut keys = empty.contains(&index).then_some(0);
-        if is_available && keys.is_none() {
-            match caller.run("COUNT", json!({ "bucket": name, "level": Level::One })).await {
+        let mut keys = None;
+        if is_available {
+            // At a weaker level, a replica that is cut off could report a full bucket as empty.
+            match caller.run("COUNT", json!({ "bucket": name, "level": Level::Strict })).await {
                 Ok(Counted { count }) => keys = Some(count),
                 // Every further count would wait for its timeout too.
                 Err(_) => is_available = false,

@@ -1,15 +1,13 @@
 //! The console: static files that are built into the binary and use the API like any client.
 //!
 //! An edit stores only what the user chose. It keeps the key's type, its expiry and its other
-//! elements, and stores JSON as typed. If another client came first:
+//! elements, and stores JSON as typed. It is refused if what it would replace has changed or
+//! expired since the page read it: the string, the siblings, the one element or the expiry. So is a
+//! delete, unless the user insists. A convergent bucket has no conditional writes, so there the
+//! page checks just before it writes.
 //!
-//! * The edit of a string, a hash field or a list element is refused, and so is a delete unless the
-//!   user insists.
-//! * Changes of members, scores and stream entries both apply.
-//! * After a sibling is kept or merged, the other client's value stays as a sibling. Keeping one is
-//!   refused instead if a sibling is a collection.
-//!
-//! A convergent bucket has no conditional writes, so there an edit always applies.
+//! Siblings that a rule merges are shown and edited as one value. A value that is made of several
+//! siblings lasts as long as the last of them.
 //!
 //! Binary data, carriage returns and other control characters are shown and edited as escapes:
 //! `\xNN`, `\n`, `\r`, `\t` and `\\`. The names of keys, fields and members also escape what would

@@ -3,14 +3,17 @@
 //! A command with a condition runs in a script, so that the check and the change are one step.
 //!
 //! The commands are `HSET`, `HSETNX`, `HDEL`, `SADD`, `SREM`, `LPUSH`, `RPUSH`, `LSET`, `ZADD`,
-//! `ZREM`, `XADD`, `XDEL`, `PEXPIRE`, `PERSIST`, and `LDEL`, which removes the list element at an
-//! index.
+//! `ZREM`, `XADD`, `XDEL`, `PEXPIRE`, `PERSIST`, and two that Redis lacks: `LDEL` removes the list
+//! element at an index, and `SRENAME` replaces a member of a set.
 //!
-//! With `"if_value":V`, an `HSET`, `HDEL`, `LSET` or `LDEL` of one element applies only if that
-//! element is V, and otherwise gets 412. `LDEL` requires it. A convergent bucket refuses it.
+//! With `"if_value":V`, a change of one field, list element or score, or of the expiry, applies
+//! only if that is V now, and otherwise gets 412. `LDEL` requires it. `If-Match: *` demands that
+//! the key exists, and `If-None-Match: *` that it does not. A convergent bucket refuses conditions.
 
 use axum::Json;
 use axum::body::Body;
+use axum::http::HeaderMap;
+use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use peerage_core::api::Role;
@@ -19,16 +22,26 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
-use super::keys::KeyPath;
+use super::keys::{KeyPath, tags};
 use super::parameters::{Encoding, Parameters};
 use crate::http::buffers::BATCH_VALUES;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 
-/// Runs the command in `ARGV[3]` if the one in `ARGV[1]` reads `ARGV[2]` from its element.
+/// Runs a command if another one reads `ARGV[1]`. That one is in `ARGV[3]` to `ARGV[ARGV[2]]`, and
+/// the first follows it, both without the key. A score or a time may be written in any way.
 const CHECKED: &str = "\
-if redis.call(ARGV[1], KEYS[1], ARGV[4]) ~= ARGV[2] then return false end
-return redis.call(ARGV[3], KEYS[1], unpack(ARGV, 4))";
+local old, last, read = ARGV[1], tonumber(ARGV[2]), ARGV[3]
+local found = redis.call(read, KEYS[1], unpack(ARGV, 4, last))
+local number = read ~= 'HGET' and read ~= 'LINDEX' and tonumber(old)
+if found ~= old and not (found and number and tonumber(found) == number) then return false end
+return redis.call(ARGV[last + 1], KEYS[1], unpack(ARGV, last + 2))";
+
+/// Replaces the member `ARGV[1]` by `ARGV[2]`. Returns 0 if the set has that one already.
+const RENAME_MEMBER: &str = "\
+if redis.call('SISMEMBER', KEYS[1], ARGV[1]) == 0 then return false end
+if redis.call('SADD', KEYS[1], ARGV[2]) == 0 then return 0 end
+return redis.call('SREM', KEYS[1], ARGV[1])";
 
 /// Removes the element at the index `ARGV[2]` if it is `ARGV[1]`. Redis removes only by value, so
 /// the element first becomes a unique marker, and is put back if the removal fails.
@@ -63,12 +76,14 @@ struct Edit {
     /// The arguments that follow the key in Redis.
     #[serde(default)]
     arguments: Vec<String>,
-    /// Apply it only if the field or index in the first argument has this value; else 412. For
-    /// `HSET`, `HDEL` and `LSET`, and required for `LDEL`.
+    /// Apply it only if its one element has this value; else 412. For `HSET`, `HDEL` and `LSET`,
+    /// and required for `LDEL`. For `ZADD` and `ZREM` it is the member's score, and for `PEXPIRE`
+    /// and `PERSIST` the key's expiry in Unix milliseconds, or -1 for none.
     if_value: Option<String>,
 }
 
-/// A Redis command. `LDEL`, which Redis lacks, removes the element at an index of a list.
+/// A Redis command, or one of two more. `LDEL` removes the element at an index of a list. `SRENAME`
+/// replaces the member of a set in its first argument by the second, and gets 412 if that is gone.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "UPPERCASE")]
 enum EditCommand {
@@ -77,6 +92,7 @@ enum EditCommand {
     Hdel,
     Sadd,
     Srem,
+    Srename,
     Lpush,
     Rpush,
     Lset,
@@ -97,12 +113,18 @@ pub(super) struct Edited {
 
 /// Change an element of a collection, or the expiry of a key
 #[utoipa::path(patch, path = "/v1/kv/{bucket}/{key}", operation_id = "editKey", tag = "keys",
-    security(("token" = ["write"])), params(KeyPath, EditOptions), request_body = Edit,
+    security(("token" = ["write"])), request_body = Edit,
+    params(KeyPath, EditOptions,
+        ("If-Match" = Option<String>, Header,
+            description = "With `*`, apply it only if the key has a value; else 412"),
+        ("If-None-Match" = Option<String>, Header,
+            description = "With `*`, apply it only if the key has no value; else 412")),
     responses((status = 200, description = "The command has run", body = Edited)))]
 pub(super) async fn edit(
     caller: Caller,
     path: KeyPath,
     Parameters(EditOptions { encoding }): Parameters<EditOptions>,
+    request: HeaderMap,
     body: Body,
 ) -> Result<Json<Edited>, Problem> {
     caller.require(Role::Write)?;
@@ -112,16 +134,37 @@ pub(super) async fn edit(
     let body = caller.app.read_body(body, max, too_large).await?;
     let edit: Edit = serde_json::from_slice(&body)
         .map_err(|error| Problem::bad_request(format!("the body is not an edit: {error}")))?;
-    let result = caller.run_redis(&path.bucket, &edit.words(&path.key, encoding)?).await?;
-    if result.is_null() && edit.if_value.is_some() {
-        return Err(Problem::refusal("condition_failed", "the element does not have that value"));
+    let words = edit.words(&path.key, encoding, demanded_existence(&request)?)?;
+    let result = caller.run_redis(&path.bucket, &words).await?;
+    if result.is_null() && words[0] == b"EVAL" {
+        return Err(Problem::refusal("condition_failed", "the key does not meet the condition"));
     }
     Ok(Json(Edited { result }))
 }
 
+/// Whether the headers demand that the key exists, or that it does not.
+fn demanded_existence(request: &HeaderMap) -> Result<Option<bool>, Problem> {
+    match (tags(request, &IF_MATCH).as_deref(), tags(request, &IF_NONE_MATCH).as_deref()) {
+        (None, None) => Ok(None),
+        (Some([only]), None) if only == "*" => Ok(Some(true)),
+        (None, Some([only])) if only == "*" => Ok(Some(false)),
+        _ => {
+            let detail = "PATCH takes only `If-Match: *` or `If-None-Match: *`; use if_value";
+            Err(Problem::refusal("not_supported", detail))
+        }
+    }
+}
+
 impl Edit {
-    /// The Redis command that makes this change to `key`.
-    fn words(&self, key: &[u8], encoding: Option<Encoding>) -> Result<Vec<Vec<u8>>, Problem> {
+    /// The Redis command that makes this change to `key`. A script returns null if its condition
+    /// does not hold.
+    fn words(
+        &self,
+        key: &[u8],
+        encoding: Option<Encoding>,
+        must_exist: Option<bool>,
+    ) -> Result<Vec<Vec<u8>>, Problem> {
+        use EditCommand::{Hdel, Hset, Ldel, Lset, Persist, Pexpire, Srename, Zadd, Zrem};
         let decode = |text: &[u8]| match encoding {
             Some(Encoding::Base64) => STANDARD.decode(text).map_err(|error| {
                 Problem::bad_request(format!("the key or an argument is not base64: {error}"))
@@ -130,30 +173,45 @@ impl Edit {
         };
         let (key, name) = (decode(key)?, format!("{:?}", self.command).to_ascii_uppercase());
         let old = self.if_value.as_ref().map(|it| decode(it.as_bytes())).transpose()?;
-        let checked = |read: &str, old| {
-            let words = ["EVAL", CHECKED, "1"].map(Vec::from);
-            [words.as_slice(), &[key.clone(), read.into(), old, name.clone().into()]].concat()
+        let arguments = self.arguments.iter().map(|it| decode(it.as_bytes()));
+        let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
+        if must_exist.is_some() && (old.is_some() || matches!(self.command, Srename)) {
+            let detail = "if_value and SRENAME take no If-Match or If-None-Match";
+            return Err(Problem::bad_request(detail));
+        }
+        let script = |text: &str| vec!["EVAL".into(), text.into(), "1".into(), key.clone()];
+        let checked = |old: Vec<u8>, read: &str, element: Option<&Vec<u8>>| {
+            let last = if element.is_some() { "4" } else { "3" };
+            let mut words = script(CHECKED);
+            words.extend([old, last.into(), read.into()]);
+            words.extend(element.cloned());
+            words.push(name.clone().into());
+            words
         };
-        let mut words = match (self.command, old, self.arguments.len()) {
-            (EditCommand::Hset, Some(old), 2) | (EditCommand::Hdel, Some(old), 1) => {
-                checked("HGET", old)
+        let mut words = match (self.command, old, arguments.as_slice()) {
+            (Hset, Some(old), [field, _]) | (Hdel, Some(old), [field]) => {
+                checked(old, "HGET", Some(field))
             }
-            (EditCommand::Lset, Some(old), 2) => checked("LINDEX", old),
-            (EditCommand::Ldel, Some(old), 1) => {
-                vec!["EVAL".into(), REMOVE_AT.into(), "1".into(), key, old]
+            (Lset, Some(old), [index, _]) => checked(old, "LINDEX", Some(index)),
+            (Zadd, Some(old), [_, member]) | (Zrem, Some(old), [member]) => {
+                checked(old, "ZSCORE", Some(member))
             }
-            (EditCommand::Ldel, _, _) => {
-                return Err(Problem::bad_request("LDEL takes one index, and if_value"));
-            }
+            (Pexpire | Persist, Some(old), _) => checked(old, "PEXPIRETIME", None),
+            (Ldel, Some(old), [_]) => [script(REMOVE_AT), vec![old]].concat(),
+            (Ldel, _, _) => return Err(Problem::bad_request("LDEL takes one index, and if_value")),
             (_, Some(_), _) => {
-                let detail = "if_value applies to HSET, HDEL, LSET and LDEL of one element";
+                let detail = "if_value applies to HSET, HDEL, LSET, LDEL, ZADD and ZREM of one \
+                              element, and to PEXPIRE and PERSIST";
                 return Err(Problem::bad_request(detail));
             }
-            (_, None, _) => vec![name.into(), key],
+            (Srename, None, [_, _]) => script(RENAME_MEMBER),
+            (Srename, None, _) => return Err(Problem::bad_request("SRENAME takes two members")),
+            (_, None, _) => match must_exist {
+                Some(exists) => checked(if exists { "1" } else { "0" }.into(), "EXISTS", None),
+                None => vec![name.clone().into(), key.clone()],
+            },
         };
-        for argument in &self.arguments {
-            words.push(decode(argument.as_bytes())?);
-        }
+        words.extend(arguments);
         Ok(words)
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct WriteOptions {
     ttl: Option<String>,
     /// Instead of `ttl`: when the value expires, in Unix milliseconds. Only for PUT.
     expires_at_ms: Option<u64>,
+    /// Instead of `ttl`: keep the expiry that the key has. Only for PUT.
+    keep_ttl: Option<bool>,
     /// Store the body as a collection, in the JSON form that GET gives it. Only for PUT.
     #[serde(rename = "type")]
     #[param(inline)]
@@ -147,6 +149,12 @@ struct Siblings {
     /// Its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<u64>,
+    /// What a plain read returns, if a merge rule combines the values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    merged: Option<String>,
+    /// Whether the bucket keeps no siblings, so that only `If-Match` protects a concurrent write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    linearizable: Option<bool>,
     /// A write with this context replaces all of these values.
     context: String,
     /// When each value expires, in Unix milliseconds, if any does.
@@ -341,8 +349,10 @@ pub(super) async fn delete(
     request: HeaderMap,
 ) -> Result<Response, Problem> {
     caller.require(Role::Write)?;
-    if options.ttl.is_some() || options.expires_at_ms.is_some() || options.kind.is_some() {
-        return Err(Problem::bad_request("a delete takes no ttl, expires_at_ms or type"));
+    let has_expiry =
+        options.ttl.is_some() || options.expires_at_ms.is_some() || options.keep_ttl.is_some();
+    if has_expiry || options.kind.is_some() {
+        return Err(Problem::bad_request("a delete takes no ttl, expires_at_ms, keep_ttl or type"));
     }
     let written =
         write(&caller, "DELETE", path.fields(&options, options.encoding), &request).await?;
@@ -406,7 +416,7 @@ fn condition_failed() -> Problem {
 }
 
 /// The entity tags in a conditional header; `None` if the request does not have it.
-fn tags(request: &HeaderMap, name: &HeaderName) -> Option<Vec<String>> {
+pub(super) fn tags(request: &HeaderMap, name: &HeaderName) -> Option<Vec<String>> {
     let lines = request.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
     let lines: Vec<_> = lines.collect();
     let tags = lines.iter().flat_map(|line| line.split(',')).map(|tag| tag.trim().to_owned());
@@ -482,10 +492,10 @@ impl<S: Sync> FromRequestParts<S> for KeyPath {
 impl Siblings {
     /// Turns the values from base64 into text, if all are text and base64 was not asked for.
     fn encoded(self, asked: Option<Encoding>) -> Self {
-        let texts = self.values.iter().map(|value| String::from_utf8(decode(value)).ok());
-        match texts.collect::<Option<Vec<String>>>() {
+        let text = |value: &String| String::from_utf8(decode(value)).ok();
+        match self.values.iter().map(text).collect::<Option<Vec<String>>>() {
             Some(values) if asked != Some(Encoding::Base64) => {
-                Self { values, encoding: None, ..self }
+                Self { values, merged: self.merged.as_ref().and_then(text), encoding: None, ..self }
             }
             Some(_) | None => self,
         }
