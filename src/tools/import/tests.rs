@@ -82,6 +82,12 @@ fn rows_are_numbered_by_their_first_line_and_may_have_a_ttl_and_a_bucket() {
 }
 
 #[test]
+fn an_apostrophe_is_removed_only_where_the_encoding_of_its_row_says_so() {
+    let found = read("key,value,encoding\na,'=1,apostrophe\nb,'=1, Apostrophe\nc,'=1,\n").unwrap();
+    assert_eq!(found, ["2 a==1", "3 b==1", "4 c='=1"]);
+}
+
+#[test]
 fn columns_are_chosen_by_name_or_by_number() {
     let with = |text: &'static str, key, value, has_header| {
         let schema = Schema { key: Some(key), value: Some(value), ..DEFAULT.schema };

@@ -193,8 +193,10 @@ impl Table {
     /// Whether the encoding of the row says so. Base64 has no apostrophes of its own.
     fn has_added_apostrophes(&self) -> bool {
         let encoding = self.layout.encoding.and_then(|column| self.row.get(column));
-        let is_marked = encoding == Some(spreadsheet::ENCODING.as_bytes());
-        encoding == Some(b"base64") || is_marked && self.layout.apostrophes.is_none()
+        let is = |name: &str| {
+            encoding.is_some_and(|it| it.trim_ascii().eq_ignore_ascii_case(name.as_bytes()))
+        };
+        is("base64") || is(spreadsheet::ENCODING) && self.layout.apostrophes.is_none()
     }
 
     fn remove_apostrophes(&mut self) {
