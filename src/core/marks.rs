@@ -317,7 +317,9 @@ pub const NAMES: &[&str] = &[
     "recovery identified every corrupt key",
     "recovery found corruption of unknown keys",
     // Cluster.
+    "a layout was sent for the vote",
     "a layout ballot timed out",
+    "a member began to settle an open ballot",
     "a proposal for a decided epoch was refused",
     "recovery found a layout promise",
     "a rollback was detected at startup",

@@ -462,6 +462,8 @@ bugs! {
     SettledWhileBehind = "settled-while-behind",
     /// A node says that it has caught up although a member has a newer layout. V4.
     SettledInOldLayout = "settled-in-old-layout",
+    /// The members leave the ballot of a crashed proposer open until the next change. V1.
+    BallotLeftOpen = "ballot-left-open",
     /// A full replica refuses to catch up with a log that has no majority without it. Expected
     /// replies.
     FullReplicaStaysBehind = "full-replica-stays-behind",

@@ -813,6 +813,7 @@ fn share(
         phase: Phase::Unborn(String::from("the node is starting")),
         recall: RollbackStatus::Asking,
         layout: None,
+        settled_at: None,
         members: BTreeMap::new(),
     };
     let history = TokenHistory::open(directory, options.tokens.as_deref());

@@ -71,7 +71,8 @@ fn a_stuck_change_says_what_it_waits_for_refuses_others_and_can_be_cancelled() {
     refuse(&nodes[0], "cluster remove n2 --yes", "another change is under way");
     refuse(&nodes[0], "cluster set-replicas 2 --yes", "peerage cluster cancel");
     succeed(&nodes[0], "cluster cancel --yes");
-    assert_eq!(member(&settle(&nodes[0], 3), "n4")["ring"], "standby");
+    let status = wait_for_status(&nodes[0], "the cancellation", |it| it["settled"] == true);
+    assert_eq!(member(&status, "n4")["ring"], "standby");
 
     succeed(&nodes[0], "cluster remove n4 --yes");
     settle(&nodes[0], 3);
@@ -81,6 +82,31 @@ fn a_stuck_change_says_what_it_waits_for_refuses_others_and_can_be_cancelled() {
     let status = settle(&nodes[0], 2);
     assert_eq!(status["members"].as_array().unwrap().len(), 2, "{status:#}");
     assert_filled(&nodes[1], 1_000);
+}
+
+#[test]
+fn wait_fails_while_any_member_is_down_and_a_minority_confirms_nothing() {
+    let mut nodes = Node::cluster(3, &SMALL);
+    succeed(&nodes[0], "bucket create carts");
+    nodes[2].kill();
+    wait_until_missed(&nodes[0], "n3");
+    refuse(&nodes[0], "cluster wait --timeout 2", "n3 cannot be reached");
+    // A command that finds nothing to do still decides an epoch, which voids any vote on n3.
+    for line in ["cluster set-replicas 3", "bucket create carts", "policy set cart/ none"] {
+        let before = nodes[0].status()["epoch"].as_u64();
+        succeed(&nodes[0], line);
+        wait_for_status(&nodes[0], line, |status| status["epoch"].as_u64() > before);
+    }
+
+    nodes[1].kill();
+    wait_until_missed(&nodes[0], "n2");
+    for line in ["cluster set-replicas 3", "cluster cancel --yes"] {
+        refuse(&nodes[0], line, "2 of the 3 voters must agree");
+    }
+    let create = json!({"cmd": "BUCKET_CREATE", "bucket": "carts", "timeout_ms": 200});
+    assert_eq!(nodes[0].json().call(&create)["code"], "outcome_unknown");
+    nodes[1..].iter_mut().for_each(Node::start);
+    assert_eq!(settle(&nodes[0], 3)["copies"], 3);
 }
 
 #[test]

@@ -34,13 +34,18 @@ pub(crate) fn succeed(node: &Node, line: &str) -> String {
     printed(&output)
 }
 
-/// Runs a command that must be refused with this text, and must leave the layout as it is.
+/// Runs a command that must be refused with this text, and must leave the ring as it is.
 pub(crate) fn refuse(node: &Node, line: &str, expected: &str) {
-    let before = node.status()["epoch"].clone();
+    let ring = || {
+        let status = node.status();
+        let fields = ["/feature_level", "/replicas", "/owners", "/queued", "/change/what"];
+        (fields.map(|it| status.pointer(it).cloned()), status["members"].as_array().map(Vec::len))
+    };
+    let before = ring();
     let output = run(node, line);
     assert_eq!(output.status.code(), Some(1), "{line}: {}", printed(&output));
     assert!(printed(&output).contains(expected), "{line}: {}", printed(&output));
-    assert_eq!(node.status()["epoch"], before, "{line}");
+    assert_eq!(ring(), before, "{line}");
 }
 
 /// Runs `cluster wait`, and checks that exactly so many members own data afterwards.

@@ -101,10 +101,11 @@ fn keys_that_do_not_fit_one_shard_are_refused_before_anything_moves() {
     for tag in 0..150 {
         fill(&mut client, "MSET", &format!("{{{tag}}}# v"), 0..100);
     }
-    let epoch = nodes[0].status()["epoch"].clone();
+    let buckets = || nodes[0].json().call(&json!({"cmd": "BUCKETS"}))["buckets"].clone();
+    let before = buckets();
     let (is_done, printed) = run(&nodes[0], "bucket set default --single-partition");
     assert!(!is_done && printed.contains("do not fit: n1 needs"), "{printed}");
-    assert_eq!(nodes[0].status()["epoch"], epoch);
+    assert_eq!(buckets(), before);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::{Hello, LEVEL_1, LayoutHash, Message, Options, Output, Refusal, Setti
 use crate::api::Capability;
 use crate::causality::NodeId;
 use crate::seq::Seq;
-use crate::time::Now;
+use crate::time::{Mono, Now};
 
 /// Maximum number of distinct refusals to log.
 const WARNINGS_MAX: usize = 100;
@@ -31,6 +31,8 @@ pub(crate) struct Context {
     pub(crate) generation: u32,
     /// The journal record of the newest epoch; `None` until it is written.
     pub(crate) generation_seq: Option<Seq>,
+    /// When this process created the control plane.
+    pub(crate) started: Mono,
     pub(crate) now: Now,
     pub(crate) rng: Xoshiro256PlusPlus,
     pub(crate) journal: Journal,
@@ -58,6 +60,7 @@ impl Context {
             options: Options::default(),
             generation,
             generation_seq: None,
+            started: now.mono,
             now,
             // A random start, so that a response meant for an earlier process matches no ping.
             links: Links::new(now.mono, rng.random::<u64>() >> 1),

@@ -70,7 +70,7 @@ use crate::api::{BucketChange, Mode};
 use crate::causality::NodeId;
 use crate::hash::PartitionId;
 use crate::limits;
-
+use crate::marks::sometimes;
 use crate::seq::Seq;
 use crate::time::{Mono, Now, earliest};
 use bootstrap::Bootstrap;
@@ -79,6 +79,7 @@ use journal::Recovered;
 use layout::buckets::BucketChanges;
 use layout::chain::Chain;
 use layout::consensus::Consensus;
+use layout::settling::Settling;
 use membership::clocks::Clocks;
 use membership::failure::detector::FailureDetector;
 use membership::gossip::Gossip;
@@ -226,6 +227,7 @@ pub struct Cluster {
     joins: Joins,
     buckets: BucketChanges,
     ring: ring::Driver,
+    settling: Settling,
     rollback: RollbackDetector,
     forks: ForkWatch,
     restore_waits: WaitLog,
@@ -257,6 +259,7 @@ impl Cluster {
             joins: Joins::default(),
             buckets: BucketChanges::default(),
             ring: ring::Driver::default(),
+            settling: Settling::default(),
             rollback: RollbackDetector::new(
                 recovered.rebuild,
                 records,
@@ -305,6 +308,7 @@ impl Cluster {
             let outcome = self.consensus.recover_vote(&mut self.cx);
             self.on_outcome(outcome);
         }
+        self.settle();
         if self.rollback.restored().is_some() {
             self.follow_restore();
         }
@@ -340,6 +344,7 @@ impl Cluster {
             self.joins.deadline(next_proposal),
             self.buckets.deadline(next_proposal),
             self.ring.deadline(cx),
+            self.settling_due(),
             self.rollback.deadline(cx, next_proposal),
             self.gossip.deadline(cx),
             self.detector.deadline(cx),
@@ -415,7 +420,8 @@ impl Cluster {
         let next = joined.or(defined).map(|layout| {
             self.ring.forced_link().unwrap_or(NextLink { layout, forced_voters: None })
         });
-        let ring = self.ring.on_tick(&view, is_idle && is_checked && next.is_none());
+        let may_propose = is_idle && is_checked && next.is_none();
+        let ring = self.ring.on_tick(&view, &self.consensus, may_propose);
         if self.ring.is_forcing() && !was_forcing {
             self.consensus.abandon();
         }
@@ -424,6 +430,22 @@ impl Cluster {
             None => self.consensus.propose_change(&mut self.cx, layout),
             Some(voters) => self.consensus.propose_forced(&mut self.cx, layout, voters),
         }
+    }
+
+    /// Proposes the unchanged layout if that is due. Any other proposal settles as much, and so
+    /// goes first.
+    fn settle(&mut self) {
+        self.settling.on_tick(self.cx.now.mono);
+        if self.settling_due().is_some_and(|due| due <= self.cx.now.mono)
+            && let Some(unchanged) = self.cx.chain.layout().map(Layout::successor)
+        {
+            sometimes!("a member began to settle an open ballot", self.consensus.is_open());
+            self.consensus.propose_change(&mut self.cx, unchanged);
+        }
+    }
+
+    fn settling_due(&self) -> Option<Mono> {
+        self.settling.due(&self.ring_view(), &self.consensus).filter(|_| !self.ring.is_forcing())
     }
 
     /// Calls the rollback detector. If it switches to a new epoch, drops the gossip and the

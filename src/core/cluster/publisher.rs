@@ -57,6 +57,7 @@ impl Publisher {
             phase,
             recall,
             layout: link.map(|link| Arc::clone(&link.layout)),
+            settled_at: link.and_then(|link| link.settled_at),
             members: self.members(cx, gossip, detector),
         };
         if self.published.as_deref() != Some(&view) {

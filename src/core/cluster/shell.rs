@@ -2,7 +2,7 @@
 
 use super::membership::versions::check_protocol;
 use super::message::{Ballot, WalPosition};
-use super::ring::{Command, Plan, RingView, Room, ShardReport, Status};
+use super::ring::{Command, Plan, Purpose, RingView, Room, ShardReport, Status};
 use super::{ClockReport, Cluster, Hello, Refusal, RefusedRequests, Restored};
 use crate::api::search::Definition;
 use crate::causality::NodeId;
@@ -39,7 +39,13 @@ impl Cluster {
     /// Starts to carry out a command, for at most `left_ms` milliseconds. Its outcome is returned
     /// under `id` by [`Cluster::take_outcomes`] after a later step.
     pub fn submit(&mut self, id: u64, command: Command, left_ms: u32) {
-        self.ring.submit(&self.cx, id, command, left_ms);
+        self.ring.submit(&self.cx, id, command, Purpose::Apply, left_ms);
+    }
+
+    /// As [`Cluster::submit`], but the outcome is only the plan. Unlike that of [`Cluster::plan`],
+    /// it is made after open ballots are settled.
+    pub fn submit_dry_run(&mut self, id: u64, command: Command, left_ms: u32) {
+        self.ring.submit(&self.cx, id, command, Purpose::DryRun, left_ms);
     }
 
     /// The outcomes of commands since the last call. `Ok` means that the command was decided; the
@@ -52,19 +58,29 @@ impl Cluster {
     pub fn ring_status(&self) -> Option<Status> {
         let mut status = self.ring_view().status()?;
         status.is_settled &= !self.ring.awaits_upgraded_reports(&self.cx);
+        status.is_settled &= !self.consensus.is_open();
+        if self.consensus.is_overdue(self.cx.now.mono) {
+            let vote = self.consensus.acceptor().accepted.as_ref().map(|(_, layout)| &**layout);
+            status.undecided = self.ring_view().describe_undecided(vote);
+        }
         if planted(ExtraBug::SettledInOldLayout) {
             return self.ring_view().status();
         }
         Some(status)
     }
 
-    fn ring_view(&self) -> RingView<'_> {
+    pub(super) fn ring_view(&self) -> RingView<'_> {
         RingView::new(&self.cx, &self.gossip, &self.detector, &self.rollback)
     }
 
     /// The acceptor's current epoch and promised ballot. For observers.
     pub fn promised(&self) -> (u64, Ballot) {
         (self.consensus.acceptor().instance, self.consensus.acceptor().promised)
+    }
+
+    /// Whether this node takes part in a ballot whose outcome it does not know. For observers.
+    pub fn has_open_ballot(&self) -> bool {
+        self.consensus.is_open()
     }
 
     /// This node's durable WAL position. For observers.
@@ -178,9 +194,14 @@ pub impl Cluster {
         self.handshakes.stray.refused_requests()
     }
 
-    /// Queues a bucket change that may have search settings. The next step proposes it.
+    /// Queues a bucket change that may have search settings, or a request to settle. The next step
+    /// proposes it.
     fn define(&mut self, definition: Definition, until: Mono) {
-        self.buckets.push(definition, until);
+        if definition.only_settles {
+            self.settling.request(until);
+        } else {
+            self.buckets.push(definition, until);
+        }
     }
 
     /// Whether a command has no outcome yet.

@@ -8,6 +8,7 @@ use super::Layout;
 use crate::api::Capability;
 use crate::causality::{Actor, NodeId};
 use crate::cluster::LayoutExt;
+use crate::time::Mono;
 
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub struct View {
     pub recall: RollbackStatus,
     /// The newest adopted layout; `None` until the node joins a cluster.
     pub layout: Option<Arc<Layout>>,
+    /// Every change that was proposed before this time is in `layout`, or can never apply.
+    pub settled_at: Option<Mono>,
     /// Every other member of the layout or, before joining, every linked node.
     pub members: BTreeMap<NodeId, Member>,
 }

@@ -127,6 +127,7 @@ impl World {
             phase,
             recall: Recall::Whole,
             layout: self.node.layout.clone(),
+            settled_at: None,
             members: self.node.members.clone(),
         };
         let config =

@@ -32,6 +32,7 @@ impl Harness {
             phase: Phase::Member,
             recall: RollbackStatus::Whole,
             layout: None,
+            settled_at: None,
             members: std::collections::BTreeMap::new(),
         };
         let config = Config::default();

@@ -24,17 +24,17 @@ impl PendingCommands {
         request: ControlRequest,
         sender: AnswerSender,
     ) {
-        let answer = match request {
-            ControlRequest::Status => ControlAnswer::Status(cluster.ring_status()),
-            ControlRequest::Plan(command) => ControlAnswer::Plan(cluster.plan(&command)),
-            ControlRequest::Apply(command, left_ms) => {
-                self.next_id += 1;
-                self.waiting.insert(self.next_id, sender);
-                cluster.submit(self.next_id, command, left_ms);
+        let id = self.next_id;
+        match request {
+            ControlRequest::Status => {
+                let _ = sender.send(ControlAnswer::Status(cluster.ring_status()));
                 return;
             }
-        };
-        let _ = sender.send(answer);
+            ControlRequest::Plan(command, left_ms) => cluster.submit_dry_run(id, command, left_ms),
+            ControlRequest::Apply(command, left_ms) => cluster.submit(id, command, left_ms),
+        }
+        self.waiting.insert(id, sender);
+        self.next_id += 1;
     }
 
     /// Answers the commands that the last step decided or refused.

@@ -1,7 +1,7 @@
 //! A part of invariant V1: every ring change finishes on a healed cluster.
 
 use super::liveness;
-use crate::machines::{Host, Process};
+use crate::machines::Process;
 use crate::oracle::catch_up::throttled_copy_us;
 use crate::scenario::Place;
 use crate::scenario::faults::RingStep;
@@ -13,8 +13,6 @@ use crate::world::faults::{operator, sites};
 const FINISHING_US: u64 = 90_000_000;
 /// Time after which the operator looks at a cluster that has not settled.
 const OPERATOR_US: u64 = 15_000_000;
-/// Time in which a command that was answered with `undecided` may still be decided.
-const UNDECIDED_US: u64 = 3_000_000;
 
 /// Heals everything and lets the ring changes finish, and then the removed hosts join again.
 pub(crate) fn finish_ring_changes(world: &mut World) {
@@ -34,11 +32,7 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
         if let Some(site) = world.truth.budget.lost_site {
             world.on_ring_step(world.truth.sites.places(site)[0], RingStep::RemoveSite);
         }
-        if world.wait_long(OPERATOR_US, is_settled) {
-            decide_open_ballot(world);
-            world.run_until(world.env.now_us + UNDECIDED_US);
-        }
-        let is_settled = is_settled(world);
+        let is_settled = world.wait_long(OPERATOR_US, is_settled);
         let removed: Vec<Place> = world.operator.removed.iter().copied().collect();
         let new_site = (0..world.truth.sites.len()).find(|&it| !world.truth.ring.stocked_sites[it]);
         if is_settled && removed.is_empty() && new_site.is_none() {
@@ -61,15 +55,6 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
             let layout = world.truth.ring.newest.as_ref();
             world.command(layout.and_then(|it| operator::advice(&world.env, &world.hosts, it)));
         }
-    }
-}
-
-/// The vote for a command whose proposer has crashed waits for the next change of the layout. The
-/// operator makes a harmless one, so that no member is removed during the later checks.
-fn decide_open_ballot(world: &mut World) {
-    let is_open = |host: &Host| host.process.as_ref().is_some_and(Process::has_open_ballot);
-    if let Some(place) = world.hosts.iter().position(is_open) {
-        world.create_bucket(place, format!("after{}", world.env.now_us), None);
     }
 }
 

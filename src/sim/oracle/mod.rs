@@ -85,8 +85,8 @@
 //! * W6: no subset of unsynced directory changes loses data after a power loss.
 //! * W7: corruption of any record, even of the last copy, is repaired, refused or reported.
 //! * W8: durability `interval` or `os` loses only plain writes, and only if a majority loses power.
-//! * V1: every request gets one reply in time, and every ring change finishes; a refused request, a
-//!   partial request and one with another key's token are never applied.
+//! * V1: every request gets one reply in time, and every ballot and ring change ends; a refused
+//!   request, a partial request and one with another key's token are never applied.
 //! * V2: a healthy majority serves writes through the log within 8 s, whatever the minority does.
 //! * V3: a healthy site serves reads, writes and deletes at `local`, even if it is cut off.
 //! * V4: a restarted node is settled only once it can vote in every log.

@@ -241,21 +241,10 @@ pub(crate) fn schedule_work(world: &mut World) {
     world.with_clients(Clients::start);
 }
 
-/// Creates a bucket, and returns whether all members learn of it. The ballot may first decide the
-/// removal of the node that was asked, which then ends with the request, so the next one is asked.
+/// Creates a bucket, and returns whether all members learn of it.
 fn agrees_on_last_bucket(world: &mut World) -> bool {
-    let agrees = |world: &World, place: Place| {
-        world.hosts[place].has_bucket(LAST_BUCKET) || world.operator.is_removed(place)
-    };
-    for via in 0..world.hosts.len() {
-        world.create_bucket(via, String::from(LAST_BUCKET), None);
-        if world.wait(|world| (0..world.hosts.len()).all(|place| agrees(world, place))) {
-            return true;
-        } else if !world.operator.is_removed(via) {
-            break;
-        }
-    }
-    false
+    world.create_bucket(0, String::from(LAST_BUCKET), None);
+    world.wait(|world| world.hosts.iter().all(|host| host.has_bucket(LAST_BUCKET)))
 }
 
 /// The final checks: reads every key from all replicas and compares it with its history.
@@ -267,17 +256,15 @@ fn check_final_state(world: &mut World) {
         return world.truth.violate("V1 a healed cluster is live", text);
     }
     converged::await_expected_convergence(world, healed_us);
+    if !world.wait(|world| !world.hosts.processes().any(Process::has_open_ballot)) {
+        let text = world.hosts.states();
+        return world.truth.violate("V1 a healed cluster leaves no ballot open", text);
+    }
     if !agrees_on_last_bucket(world) {
         let epochs: Vec<_> =
             world.hosts.iter().map(|host| host.layout().map(|it| it.epoch)).collect();
         let text = format!("layouts {epochs:?}; {}", world.hosts.states());
         return world.truth.violate("V1 a healed cluster agrees on a layout", text);
-    }
-    // That agreement also decides a ring change whose outcome was unknown until now.
-    let has_left = all.iter().any(|&place| world.operator.is_removed(place));
-    if has_left || !world.operator.is_settled(&world.truth, &world.hosts) {
-        finish_ring_changes(world);
-        world.wait(|world| world.hosts.is_one_cluster(&all));
     }
     both_sides::check_split(world);
     sites::check_cut_off_sites(world);

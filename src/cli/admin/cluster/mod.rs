@@ -103,7 +103,7 @@ enum What {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Show progress until no change is running or queued and no replica is rebuilding
+    /// Show progress until no change is pending, every member is up and every copy is complete
     Wait(wait::Wait),
 }
 

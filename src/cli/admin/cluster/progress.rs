@@ -16,12 +16,14 @@ pub(crate) struct RingState {
     detail: Option<String>,
     /// `None` if the node is no member, or runs the first release.
     pub(crate) feature_level: Option<u32>,
+    partitions: Option<u64>,
     replicas: Option<u64>,
     mode: Option<Mode>,
     copies: u64,
     zones: u64,
     owners: u64,
     settled: bool,
+    undecided: Option<String>,
     change: Option<Change>,
     queued: Vec<String>,
     waits_for: Vec<String>,
@@ -98,7 +100,9 @@ impl RingState {
         let behind = behind.map(|member| {
             format!("waiting: {} is catching up with the writes that it missed", member.name)
         });
-        change
+        let undecided = self.undecided.iter().map(|what| format!("undecided: {what}"));
+        undecided
+            .chain(change)
             .chain(queued)
             .chain(blocked)
             .chain(shortages)
@@ -164,6 +168,31 @@ impl RingState {
         lines
     }
 
+    /// As [`Self::pending`], and then until a node can be stopped: every member is up, and every
+    /// replica is complete.
+    pub(super) fn pending_before_a_stop(&self, owners: u64) -> Vec<String> {
+        let mut lines = self.pending(owners);
+        if !lines.is_empty() {
+            return lines;
+        }
+        for Member { name, reachable, conditions, .. } in &self.members {
+            if !reachable {
+                lines.push(format!(
+                    "waiting: {name} cannot be reached; start it, or remove it if it is gone for \
+                     good"
+                ));
+            } else if conditions.iter().any(|it| it == "shard_stuck" || it == "data_outdated") {
+                lines.push(format!("waiting: {name} needs a restart"));
+            }
+        }
+        // While the ring is not changing, all replica sets are equally large.
+        let replicas: u64 = self.members.iter().map(|member| member.partitions).sum();
+        if lines.is_empty() && self.copies * self.partitions.unwrap_or_default() < replicas {
+            lines.push(format!("waiting: {}; `peerage status` shows why", self.copies()));
+        }
+        lines
+    }
+
     fn why_no_owner(&self, member: &Member) -> Option<String> {
         let name = &member.name;
         if !member.reachable {
@@ -209,5 +238,19 @@ mod tests {
         };
         assert_eq!(pending(&["disk_stalled"]), ["waiting: the disk of n1 is stalled"]);
         assert!(pending(&[]).is_empty());
+    }
+
+    #[test]
+    fn no_node_may_stop_while_a_member_or_a_copy_is_missing() {
+        let pending = |copies: u64, is_n2_up: bool| {
+            let member = |name, is_up| json!({"name": name, "reachable": is_up, "partitions": 8});
+            let members = [member("n1", true), member("n2", is_n2_up)];
+            let status = json!({"feature_level": 4, "settled": true, "partitions": 8, "replicas": 3,
+                "owners": 2, "copies": copies, "members": members});
+            serde_json::from_value::<RingState>(status).unwrap().pending_before_a_stop(0).concat()
+        };
+        assert!(pending(1, false).starts_with("waiting: n2 cannot be reached"));
+        assert!(pending(1, true).starts_with("waiting: only 1 copy of some keys"));
+        assert_eq!(pending(2, true), "", "two owners cannot hold three copies");
     }
 }

@@ -1,4 +1,4 @@
-//! `cluster wait`: polls STATUS until the ring is settled, and prints what changes meanwhile.
+//! `cluster wait`: polls STATUS until a node may be stopped, and prints what changes meanwhile.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl Wait {
                 Ok(answer) => {
                     heard = Instant::now();
                     let ring = ring_of(&answer)?;
-                    let pending = ring.pending(self.nodes.unwrap_or(0));
+                    let pending = ring.pending_before_a_stop(self.nodes.unwrap_or(0));
                     if pending.is_empty() {
                         return self.finish(&answer, &ring);
                     }

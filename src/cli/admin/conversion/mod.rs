@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount};
 use peerage_client::Call;
-use peerage_core::api::Capability;
+use peerage_core::api::{Capability, Subcode};
 use peerage_core::hash::DEFAULT_BUCKET;
 use peerage_core::limits::CHANGE_TIMEOUT_MS;
 use serde::Deserialize;
@@ -121,6 +121,9 @@ pub(super) fn convert(
         let text = "a conversion needs `peerage cluster upgrade` first; nothing was changed";
         return Err(Failure::Failed(text.to_owned()));
     }
+    if consent != Consent::DryRun {
+        settle(client)?;
+    }
     for name in names {
         let mut listed = Listed::of(client, name, None)?;
         if listed.running().is_some() {
@@ -191,6 +194,7 @@ pub(super) fn convert(
 /// `bucket cancel`.
 pub(super) fn cancel(flags: &ClientFlags, name: &str) -> Result<(), Failure> {
     let client = &mut connect(flags)?;
+    settle(client)?;
     if Listed::of(client, name, None)?.running().is_none() {
         return Err(Failure::Failed(format!(
             "bucket {name} is not being converted; nothing was changed"
@@ -203,6 +207,15 @@ pub(super) fn cancel(flags: &ClientFlags, name: &str) -> Result<(), Failure> {
     failure.map(drop).ok_or_else(|| {
         Failure::Failed(format!("it was too late: bucket {name} has been converted"))
     })
+}
+
+/// Has the cluster decide every earlier change, so that the next listing of the buckets is final.
+fn settle(client: &mut Client) -> Result<(), Failure> {
+    match client.call(&Call::write("BUCKET_SET").text("bucket", DEFAULT_BUCKET)) {
+        // The refusal of an empty change settles as much as its success.
+        Err(Failure::Failed(why)) if Subcode::BucketConverting.is_in(&why) => Ok(()),
+        result => result.map(drop),
+    }
 }
 
 /// Shows the progress until the bucket serves again.

@@ -277,6 +277,9 @@ pub struct Definition {
     /// With it, only the bucket's name counts.
     #[serde(skip)]
     pub(crate) conversion: Option<Box<ConversionStep>>,
+    /// Whether it only asks the control plane to settle open ballots. Then no other field counts.
+    #[serde(skip)]
+    pub(crate) only_settles: bool,
 }
 
 /// A step in changing `single_partition` or `convergent` of a bucket that exists. One with an epoch
@@ -393,6 +396,10 @@ impl Definition {
         Self { redis: Some(Box::new(change)), ..bucket.into() }
     }
 
+    pub(crate) fn settling() -> Self {
+        Self { only_settles: true, ..BucketChange::default().into() }
+    }
+
     /// Whether it names nothing but its [`BucketChange`].
     pub(crate) fn is_plain(&self) -> bool {
         *self == self.bucket.clone().into()
@@ -418,6 +425,7 @@ impl From<BucketChange> for Definition {
             step: None,
             redis: None,
             conversion: None,
+            only_settles: false,
         }
     }
 }

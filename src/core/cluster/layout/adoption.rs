@@ -149,8 +149,9 @@ impl Cluster {
         );
         self.cx.out.info(text);
         let seq = self.cx.journal.store_layout(layout, &mut self.cx.out);
-        self.consensus.on_adopted(layout.epoch);
+        let settled_at = self.consensus.on_adopted(layout.epoch);
         self.cx.chain.append(Arc::clone(layout), seq, &self.cx.journal);
+        self.cx.chain.set_settled_at(settled_at);
         let is_member = |node| layout.roles.contains_key(&node);
         self.gossip.facts.retain(is_member);
         self.detector.retain(is_member);

@@ -26,16 +26,9 @@ impl BucketChanges {
         }
         self.0.retain(|(_, until)| cx.now.mono < *until);
         let layout = cx.chain.layout()?;
-        // A step that has taken effect must not begin or cancel a later conversion.
-        self.0.retain(|(change, _)| {
-            change.conversion.is_none() || layout.clone().define(change) == Ok(true)
-        });
-        let next = layout.with_bucket_changes(self.0.iter().map(|(change, _)| change));
-        if next.is_none() {
-            // The remaining changes are invalid, and the clients' shards have already refused them.
-            self.0.clear();
-        }
-        next
+        // A change that has taken effect, or was refused, must not undo a later one.
+        self.0.retain(|(change, _)| layout.clone().define(change) == Ok(true));
+        layout.with_bucket_changes(self.0.iter().map(|(change, _)| change))
     }
 
     /// The next timer. `next_attempt` is when this node may propose, or `None` if it must wait for

@@ -15,6 +15,7 @@ use crate::cluster::Layout;
 use crate::cluster::journal::{CHAIN_LINKS_MAX, Journal};
 use crate::cluster::layout::LayoutHash;
 use crate::seq::Seq;
+use crate::time::Mono;
 
 /// One adopted layout.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub(crate) struct Link {
     pub(crate) layout: Arc<Layout>,
     pub(crate) hash: LayoutHash,
     pub(crate) seq: Seq,
+    /// Every change that was proposed before this time is in the layout, or can never apply.
+    pub(crate) settled_at: Option<Mono>,
 }
 
 /// The newest links; empty until the node joins a cluster.
@@ -35,7 +38,12 @@ pub(crate) struct Chain {
 
 impl Chain {
     pub(crate) fn recovered(layouts: Vec<Arc<Layout>>) -> Self {
-        let link = |layout: Arc<Layout>| Link { hash: layout.hash(), layout, seq: Seq(0) };
+        let link = |layout: Arc<Layout>| Link {
+            hash: layout.hash(),
+            layout,
+            seq: Seq(0),
+            settled_at: None,
+        };
         Self { links: layouts.into_iter().map(link).collect(), dropped: None }
     }
 
@@ -64,11 +72,21 @@ impl Chain {
 
     pub(crate) fn append(&mut self, layout: Arc<Layout>, seq: Seq, journal: &Journal) {
         let hash = layout.hash();
-        self.links.push_back(Link { layout, hash, seq });
+        self.links.push_back(Link { layout, hash, seq, settled_at: None });
         let kept = Bound::LayoutsKept.get().min(CHAIN_LINKS_MAX);
         while u64::try_from(self.links.len()).is_ok_and(|length| length > kept) {
             self.drop_oldest(1, journal);
         }
+    }
+
+    /// Sets [`Link::settled_at`] of the link that was just appended.
+    pub(crate) fn set_settled_at(&mut self, at: Option<Mono>) {
+        self.links.back_mut().expect("a link was appended").settled_at = at;
+    }
+
+    /// Whether no change that was proposed before `time` can apply after the newest layout.
+    pub(crate) fn is_settled_since(&self, time: Mono) -> bool {
+        self.newest().is_some_and(|link| link.settled_at >= Some(time))
     }
 
     /// Drops every link, because the next layout does not follow from them.

@@ -29,6 +29,11 @@ const BOOTSTRAP_SILENCE_MS: u64 = 3_000;
 const RESEND_MS: u64 = 250;
 /// Minimum backoff after a failed attempt, in milliseconds; random jitter is added.
 const BACKOFF_MS: u64 = 100;
+/// Silence after which an acceptor takes a ballot for abandoned, in milliseconds. It doubles with
+/// every failed attempt, so that members with slow disks stop interrupting each other.
+const ABANDONED_MS: u64 = 2_000;
+/// Maximum number of doublings of that silence, which then equals the longest timeout.
+const ABANDONED_DOUBLINGS: u32 = 2;
 
 /// This node as an acceptor and as a proposer of the next layout.
 #[derive(Debug, Default)]
@@ -36,6 +41,15 @@ pub(crate) struct Consensus {
     acceptor: AcceptorRecord,
     /// The proposal in progress, and when it times out.
     current: Option<(Proposal, Mono)>,
+    /// When `current` began.
+    began: Mono,
+    /// The start of this node's last ballot that found no vote. At that time its epoch was not
+    /// decided, so every earlier proposal is for that epoch or a lower one.
+    found_no_vote_at: Option<Mono>,
+    /// When the acceptor first promised in its epoch; `None` if that was before this start.
+    opened_at: Option<Mono>,
+    /// When the acceptor last promised or voted; `None` if that was before this start.
+    active_at: Option<Mono>,
     /// Whether `current` is a new bootstrap rather than the completion of an earlier one.
     is_new_bootstrap: bool,
     /// When to retransmit unanswered requests.
@@ -80,10 +94,43 @@ impl Consensus {
         &self.acceptor
     }
 
-    /// Moves on to the instance after an adopted layout.
-    pub(crate) fn on_adopted(&mut self, epoch: u64) {
-        let acceptor = AcceptorRecord::of(epoch + 1);
-        *self = Self { acceptor, round: self.round, ..Self::default() };
+    /// Moves on to the instance after an adopted layout. Returns the time up to which that layout
+    /// is known to settle all proposals.
+    pub(crate) fn on_adopted(&mut self, epoch: u64) -> Option<Mono> {
+        let (acceptor, found_no_vote_at) = (AcceptorRecord::of(epoch + 1), self.found_no_vote_at);
+        *self = Self { acceptor, round: self.round, found_no_vote_at, ..Self::default() };
+        found_no_vote_at
+    }
+
+    /// Whether this node takes part in a ballot whose outcome it does not know.
+    pub(crate) fn is_open(&self) -> bool {
+        self.has_promised() || self.current.is_some()
+    }
+
+    fn has_promised(&self) -> bool {
+        self.acceptor.promised != Ballot::default()
+    }
+
+    /// Whether the acceptor has waited for a decision for longer than a ballot normally takes.
+    pub(crate) fn is_overdue(&self, now: Mono) -> bool {
+        self.has_promised() && self.opened_at.is_none_or(|at| now >= at.plus_ms(ATTEMPT_MS))
+    }
+
+    /// When to give up on the proposer of the ballot that the acceptor has promised, if it has.
+    pub(crate) fn presumed_abandoned_at(&self, cx: &Context) -> Option<Mono> {
+        self.has_promised().then(|| {
+            let silence_ms = ABANDONED_MS + 2 * cx.links.round_trips().longest_ms();
+            let silence_ms = silence_ms << self.failures.min(ABANDONED_DOUBLINGS);
+            self.active_at.unwrap_or(cx.started).plus_ms(silence_ms)
+        })
+    }
+
+    /// Records that the acceptor has promised or voted, perhaps for the first time in its epoch.
+    fn note_activity(&mut self, now: Mono, had_promised: bool) {
+        self.active_at = Some(now);
+        if !had_promised {
+            self.opened_at = Some(now);
+        }
     }
 
     pub(crate) fn is_idle(&self, now: Mono) -> bool {
@@ -163,6 +210,7 @@ impl Consensus {
         let round_trip_ms = cx.links.round_trips().longest_ms();
         let timeout_ms = (ATTEMPT_MS + 2 * round_trip_ms) << self.failures.min(ATTEMPT_DOUBLINGS);
         self.current = Some((proposal, cx.now.mono.plus_ms(timeout_ms)));
+        self.began = cx.now.mono;
         self.is_new_bootstrap = is_new_bootstrap;
         self.send_requests(cx);
     }
@@ -223,11 +271,12 @@ impl Consensus {
         ballot: Ballot,
         consents: bool,
     ) {
-        let instance = self.acceptor.instance;
+        let (instance, had_promised) = (self.acceptor.instance, self.has_promised());
         self.round = self.round.max(ballot.round);
         let answer = if consents { self.acceptor.prepare(ballot) } else { Err(ballot) };
         match answer {
             Ok(accepted) => {
+                self.note_activity(cx.now.mono, had_promised);
                 if !planted(Bug::PromiseNotDurable) {
                     cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 }
@@ -246,7 +295,7 @@ impl Consensus {
         ballot: Ballot,
         layout: Arc<Layout>,
     ) {
-        let instance = layout.epoch;
+        let (instance, had_promised) = (layout.epoch, self.has_promised());
         let follows = match cx.chain.newest() {
             None => layout.roles.contains_key(&cx.me),
             Some(link) => layout.previous == link.hash && layout.cluster == link.layout.cluster,
@@ -256,6 +305,7 @@ impl Consensus {
         }
         match self.acceptor.accept(ballot, layout) {
             Ok(()) => {
+                self.note_activity(cx.now.mono, had_promised);
                 cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 cx.send(from, Message::PaxAccepted { instance, ballot });
             }
@@ -275,6 +325,9 @@ impl Consensus {
     ) -> Option<Outcome> {
         let (proposal, _) = self.current.as_mut()?;
         let progress = proposal.on_promise(from, instance, ballot, vote);
+        if proposal.found_no_vote {
+            self.found_no_vote_at = Some(self.began);
+        }
         self.on_progress(cx, progress)
     }
 
@@ -314,9 +367,13 @@ impl Consensus {
             VoteOutcome::Waiting => {}
             VoteOutcome::Nothing => self.fail_attempt(cx),
             VoteOutcome::Elsewhere(members) => self.propose_bootstrap(cx, members, None),
-            VoteOutcome::Propose => self.send_requests(cx),
+            VoteOutcome::Propose => {
+                sometimes!("a layout was sent for the vote", cx.chain.newest().is_some());
+                self.send_requests(cx);
+            }
             VoteOutcome::Recovered(ballot, vote) => {
                 self.current = None;
+                self.note_activity(cx.now.mono, self.has_promised());
                 self.acceptor.recover(ballot, vote);
                 cx.journal.store_acceptor(&self.acceptor, &mut cx.out);
                 return Some(Outcome::VoteRecovered);

@@ -20,6 +20,7 @@ mod partitioning;
 pub(super) mod paxos;
 pub(super) mod placement;
 mod redis;
+pub(super) mod settling;
 pub(super) mod sites;
 mod voters;
 
@@ -196,6 +197,11 @@ impl Layout {
         eligible.retain(|&node, _| !self.is_given_up(node) && stores(node));
         let eligible = if eligible.is_empty() { &self.roles } else { &eligible };
         self.voters = voters::choose(self.cluster, eligible);
+    }
+
+    /// Whether the voters that are up can decide the next layout.
+    pub(crate) fn has_majority(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+        self.voters.iter().filter(|&&node| is_up(node)).count() > self.voters.len() / 2
     }
 
     /// The next layout, with these bucket changes; `None` if nothing changes. Invalid changes are

@@ -75,6 +75,8 @@ pub(crate) struct Proposal {
     is_recovery: bool,
     /// Whether the ballot needs every acceptor that is left, so that those without a vote answer.
     pub(crate) is_unanimous: bool,
+    /// Whether phase 1 has ended without a vote, so that no value was chosen before it began.
+    pub(crate) found_no_vote: bool,
     stage: BallotStage,
 }
 
@@ -166,6 +168,7 @@ impl Proposal {
             own,
             is_recovery: false,
             is_unanimous: false,
+            found_no_vote: false,
             stage,
         }
     }
@@ -213,6 +216,7 @@ impl Proposal {
             self.stage = BallotStage::Done;
             return VoteOutcome::Recovered(ballot, vote);
         }
+        self.found_no_vote = highest.is_none();
         let Some(layout) = highest.map(|(_, layout)| layout).or(self.own.as_ref()).cloned() else {
             self.stage = BallotStage::Done;
             return VoteOutcome::Nothing;

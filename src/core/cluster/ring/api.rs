@@ -154,13 +154,16 @@ pub struct Status {
     pub queued: Vec<String>,
     /// What holds up the changes or a restored member, with the way out; empty while they progress.
     pub waits_for: Vec<String>,
+    /// The change that this member has long awaited a decision on, in words.
+    #[serde(default)]
+    pub undecided: Option<String>,
     /// The members that probably lack room for the rest of the running change, in words.
     #[serde(default)]
     pub shortages: Vec<String>,
     /// Every member.
     pub members: Vec<MemberStatus>,
-    /// Whether no change is running or queued, and every member that can be reached has reported
-    /// that it rebuilds nothing and has caught up.
+    /// Whether no change is undecided, running or queued, and every member that can be reached has
+    /// reported that it rebuilds nothing and has caught up.
     pub is_settled: bool,
     /// Every site; none in a cluster without sites.
     #[serde(default)]

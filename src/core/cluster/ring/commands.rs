@@ -65,8 +65,9 @@ impl RingView<'_> {
             Ok(()) if is_forced && self.may_lack_votes(now) => {
                 forced_voters = self.survivors(now, &next).ok();
             }
-            Err(refusal) if !plan.is_noop => return Err(refusal),
-            Ok(()) | Err(_) => {}
+            // Even a command that finds nothing to change needs them, to rule out an earlier one.
+            Err(refusal) => return Err(refusal),
+            Ok(()) => {}
         }
         let after = next.final_table();
         self.describe(now, &next, &after, &mut plan);
@@ -228,6 +229,8 @@ impl RingView<'_> {
             }
             return Ok(plan);
         }
+        // The voters that cannot be reached may know of a change.
+        self.check_majority(next)?;
         let text = if next.stage() == Some(Stage::Moved) {
             "the new owners already serve reads; let the change finish (`peerage cluster wait`), \
              then undo it with another command"
@@ -261,12 +264,12 @@ impl RingView<'_> {
 
     /// Refuses what too few voters could decide.
     pub(super) fn check_majority(&self, layout: &Layout) -> Result<(), Refusal> {
+        if layout.has_majority(|node| self.cx.is_up(node)) {
+            return Ok(());
+        }
         let down: Vec<NodeId> =
             layout.voters.iter().copied().filter(|&n| !self.cx.is_up(n)).collect();
         let (voters, needed) = (layout.voters.len(), layout.voters.len() / 2 + 1);
-        if voters - down.len() >= needed {
-            return Ok(());
-        }
         let names: Vec<&str> = down.iter().map(|node| layout.roles[node].name.as_str()).collect();
         let mut text = format!(
             "{needed} of the {voters} voters must agree, and {} cannot be reached; bring them back",

@@ -1,24 +1,25 @@
 //! Proposes the links of ring changes: those that operators command, and those that are due.
 //!
 //! Every member may propose a link that is due. Members wait in the order of their ids, so that
-//! usually only the first one does.
+//! usually only the first one does. A command that has nothing to propose settles the open ballots
+//! before it answers (`layout/settling.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use super::commands::Prepared;
-use super::{CODE_UNDECIDED, Command, Plan, Report, RingView, ShardReport};
+use super::{
+    CODE_CANNOT_CANCEL, CODE_NO_CLUSTER, CODE_NO_MAJORITY, CODE_UNDECIDED, Command, Plan, Report,
+    RingView, ShardReport,
+};
 use crate::api::Capability;
 use crate::causality::NodeId;
+use crate::cluster::layout::consensus::Consensus;
 use crate::cluster::{Context, Layout, LayoutRingExt, Refusal};
 use crate::time::Mono;
 
 /// Time between two checks whether the next link is due, in milliseconds.
 const CHECK_MS: u64 = 100;
-/// Time that a member leaves to each member before it, in milliseconds.
-const TURN_MS: u64 = 500;
-/// The most members whose turns a member waits for.
-const TURNS_MAX: usize = 4;
 
 /// The control plane's state of ring changes. None of it needs to survive a crash.
 #[derive(Debug, Default)]
@@ -36,11 +37,29 @@ pub(crate) struct Driver {
 struct Submitted {
     id: u64,
     command: Command,
+    purpose: Purpose,
     left_ms: u32,
-    /// The command's deadline, which is set at the first step.
-    until: Option<Mono>,
+    /// When the command arrived, which is set at the first step.
+    since: Option<Mono>,
     /// What was proposed. It is proposed again unchanged until its epoch is decided.
     prepared: Option<Prepared>,
+}
+
+/// Whether a command is to be carried out, or only planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Apply,
+    DryRun,
+}
+
+/// What a command needs next.
+enum Progress {
+    Done(Result<Plan, Refusal>),
+    /// A ballot for the prepared layout.
+    Propose,
+    /// A ballot for the unchanged layout.
+    Settle,
+    Wait,
 }
 
 /// A layout to propose.
@@ -51,8 +70,15 @@ pub(crate) struct NextLink {
 }
 
 impl Driver {
-    pub(crate) fn submit(&mut self, cx: &Context, id: u64, command: Command, left_ms: u32) {
-        let submitted = Submitted { id, command, left_ms, until: None, prepared: None };
+    pub(crate) fn submit(
+        &mut self,
+        cx: &Context,
+        id: u64,
+        command: Command,
+        purpose: Purpose,
+        left_ms: u32,
+    ) {
+        let submitted = Submitted { id, command, purpose, left_ms, since: None, prepared: None };
         self.commands.push_back(submitted);
         self.next_check = cx.now.mono;
     }
@@ -95,19 +121,32 @@ impl Driver {
     }
 
     /// Takes the commands one step further, and returns the link to propose now.
-    pub(crate) fn on_tick(&mut self, view: &RingView<'_>, is_idle: bool) -> Option<NextLink> {
+    pub(crate) fn on_tick(
+        &mut self,
+        view: &RingView<'_>,
+        consensus: &Consensus,
+        is_idle: bool,
+    ) -> Option<NextLink> {
         let (cx, now) = (view.cx, view.cx.now.mono);
         self.deadline(cx).filter(|&deadline| deadline <= now)?;
         self.next_check = now.plus_ms(CHECK_MS);
         for submitted in &mut self.commands {
-            submitted.until.get_or_insert(now.plus_ms(submitted.left_ms.into()));
+            submitted.since.get_or_insert(now);
         }
         let may_propose = is_idle && !cx.stopping && cx.refused.is_none();
         while let Some(submitted) = self.commands.front_mut() {
-            let Some(outcome) = submitted.advance(view) else {
-                let prepared = submitted.prepared.as_ref().filter(|_| may_propose)?;
-                let forced_voters = prepared.forced_voters.clone();
-                return Some(NextLink { layout: prepared.layout.clone(), forced_voters });
+            let outcome = match submitted.advance(view, consensus) {
+                Progress::Done(outcome) => outcome,
+                Progress::Propose if may_propose => {
+                    let prepared = submitted.prepared.as_ref()?;
+                    let forced_voters = prepared.forced_voters.clone();
+                    return Some(NextLink { layout: prepared.layout.clone(), forced_voters });
+                }
+                Progress::Settle if may_propose => {
+                    let layout = cx.chain.layout()?.successor();
+                    return Some(NextLink { layout, forced_voters: None });
+                }
+                Progress::Propose | Progress::Settle | Progress::Wait => return None,
             };
             self.outcomes.push((submitted.id, outcome));
             self.commands.pop_front();
@@ -129,14 +168,7 @@ impl Driver {
         let since =
             self.due.filter(|(epoch, _)| *epoch == layout.epoch).map_or(now, |(_, due)| due);
         self.due = is_due.then_some((layout.epoch, since));
-        // A node cannot adopt its removal from its own ballot, so it leaves that proposal to other
-        // nodes.
-        let is_proposer = |node: NodeId| cx.is_up(node) && !layout.expels_next(node);
-        let before = layout.roles.keys().take_while(|&&node| node < cx.me);
-        let turns = before.filter(|&&node| is_proposer(node)).take(TURNS_MAX).count() as u64;
-        // Paxos takes two round trips, and the news of its result part of a third.
-        let turn_ms = TURN_MS + 3 * cx.links.round_trips().longest_ms();
-        let is_my_turn = is_proposer(cx.me) && now >= since.plus_ms(turns * turn_ms);
+        let is_my_turn = view.is_proposer(layout, cx.me) && now >= since.plus_ms(view.turn_ms());
         if !is_due || !is_my_turn || !may_propose {
             return None;
         }
@@ -152,39 +184,73 @@ impl Driver {
 }
 
 impl Submitted {
-    /// Takes a command one step further. `None` while it has no outcome.
-    fn advance(&mut self, view: &RingView<'_>) -> Option<Result<Plan, Refusal>> {
-        let epoch = view.cx.chain.epoch();
-        if let Some(decided) = self.prepared.take_if(|prepared| prepared.layout.epoch <= epoch) {
-            match view.cx.chain.hash_of(decided.layout.epoch) {
-                Some(hash) if hash == decided.layout.hash() => return Some(Ok(decided.plan)),
+    /// Takes a command one step further.
+    fn advance(&mut self, view: &RingView<'_>, consensus: &Consensus) -> Progress {
+        let (cx, since) = (view.cx, self.since.expect("the driver has seen the command"));
+        let is_settled = cx.chain.is_settled_since(since);
+        let is_late = cx.now.mono >= since.plus_ms(self.left_ms.into());
+        if let Some(decided) = self.prepared.take_if(|it| it.layout.epoch <= cx.chain.epoch()) {
+            match cx.chain.hash_of(decided.layout.epoch) {
+                // Unless it is settled, an earlier command may have decided the same link.
+                Some(hash) if hash == decided.layout.hash() && is_settled => {
+                    return Progress::Done(Ok(decided.plan));
+                }
                 // Another link was decided instead, so the command is judged again.
-                Some(_) => {}
-                None => return Some(Err(undecided())),
+                Some(_) if !is_late => {}
+                Some(_) | None => return Progress::Done(Err(undecided())),
             }
         }
-        if self.until.is_some_and(|until| until <= view.cx.now.mono) {
-            return Some(Err(undecided()));
+        if self.prepared.is_some() {
+            return if is_late { Progress::Done(Err(undecided())) } else { Progress::Propose };
         }
-        if self.prepared.is_none() && !view.is_starting {
-            match view.prepare(&self.command) {
-                Ok(prepared) if prepared.plan.is_noop => return Some(Ok(prepared.plan)),
-                Ok(prepared) => self.prepared = Some(prepared),
-                // A peer is starting, and the command waits as it does for this node's own start.
-                Err(refusal)
-                    if refusal.code == super::CODE_NO_CLUSTER
-                        && view.cx.chain.lists(view.cx.me) => {}
-                Err(refusal) => return Some(Err(refusal)),
+        let verdict = view.prepare(&self.command);
+        let may_settle = !is_settled && view.may_settle();
+        match verdict {
+            // This node or a peer is starting.
+            Err(refusal)
+                if refusal.code == CODE_NO_CLUSTER && cx.chain.lists(cx.me) && !is_late =>
+            {
+                Progress::Wait
             }
+            Ok(prepared) if !prepared.plan.is_noop && self.purpose == Purpose::Apply => {
+                if is_late {
+                    return Progress::Done(Err(unanswered()));
+                }
+                self.prepared = Some(prepared);
+                Progress::Propose
+            }
+            // The plan of a change promises nothing, so only a ballot that is known holds it up.
+            Ok(prepared) if !prepared.plan.is_noop => {
+                let waits = consensus.is_open() && prepared.forced_voters.is_none();
+                if waits && may_settle && !is_late {
+                    return Progress::Settle;
+                }
+                Progress::Done(Ok(prepared.plan))
+            }
+            _ if may_settle && !is_late => Progress::Settle,
+            Ok(prepared) if is_settled => Progress::Done(Ok(prepared.plan)),
+            Err(refusal) if is_settled || refusal.code != CODE_CANNOT_CANCEL || !may_settle => {
+                Progress::Done(Err(refusal))
+            }
+            // These answers would say that no change is pending.
+            Ok(_) | Err(_) => Progress::Done(Err(unanswered())),
         }
-        None
     }
 }
 
 fn undecided() -> Refusal {
     Refusal::new(
         CODE_UNDECIDED,
-        "the voters did not decide in time, and the command may still apply; `peerage status` \
-         shows whether it did, and the same command again does no harm",
+        "the voters did not decide in time, and the command may still apply; they finish or \
+         abandon it once a majority answers. `peerage status` shows the result, and the same \
+         command again does no harm",
+    )
+}
+
+fn unanswered() -> Refusal {
+    Refusal::new(
+        CODE_NO_MAJORITY,
+        "too few voters answered in time to confirm the state of the cluster; `peerage status` \
+         shows which are down or stalled",
     )
 }

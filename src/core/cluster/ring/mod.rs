@@ -124,7 +124,7 @@ pub use api::{
     CODE_OLD_MEMBER, CODE_UNDECIDED, CODE_UNKNOWN_MEMBER, CODE_UNKNOWN_SITE, ChangeStatus, Command,
     MemberPlan, MemberStatus, Plan, SitePlan, SiteStatus, Status,
 };
-pub(super) use driver::{Driver, NextLink};
+pub(super) use driver::{Driver, NextLink, Purpose};
 pub use replace::JoinOptions;
 pub(super) use replace::join_request;
 pub(crate) use report::{Lag, Obstacle};

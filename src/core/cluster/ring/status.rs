@@ -47,12 +47,33 @@ impl RingView<'_> {
             change: self.change_status(layout),
             queued: layout.intents(|is_running| !is_running),
             waits_for: [self.restore_waits(), self.waits_for(layout)].concat(),
+            undecided: None,
             shortages: self.running_shortages(layout),
             members,
             is_settled: is_whole && !self.is_outdated(layout) && !layout.is_changing(),
             sites: self.site_statuses(layout),
             not_serving,
         })
+    }
+
+    /// Describes an open ballot, in which this node may have voted for a layout.
+    pub(in crate::cluster) fn describe_undecided(&self, vote: Option<&Layout>) -> Option<String> {
+        let layout = self.cx.chain.layout()?;
+        let mut intents = vote.map(|next| next.intents(|_| true)).unwrap_or_default();
+        let known = layout.intents(|_| true);
+        intents.retain(|intent| !known.contains(intent));
+        let what = if !intents.is_empty() {
+            intents.join(", ")
+        } else if vote.is_some_and(|next| next.buckets != layout.buckets) {
+            String::from("a change of a bucket")
+        } else {
+            String::from("a change of the cluster")
+        };
+        let outlook = match self.check_majority(layout) {
+            Ok(()) => String::from("the members are finishing or abandoning it"),
+            Err(refusal) => refusal.text,
+        };
+        Some(format!("{what}; {outlook}"))
     }
 
     /// Whether a member has a newer layout, in which this node may have more to catch up on.

@@ -10,6 +10,11 @@ use crate::cluster::membership::rollback::RollbackDetector;
 use crate::cluster::{Context, Health, Layout, LayoutExt, LayoutRingExt};
 use crate::hash::PartitionId;
 
+/// Time that a member leaves to each member before it, in milliseconds.
+const TURN_MS: u64 = 500;
+/// The most members whose turns a member waits for.
+const TURNS_MAX: usize = 4;
+
 /// A read-only view of the members, which judges commands and describes the ring.
 pub(crate) struct RingView<'a> {
     pub(crate) cx: &'a Context,
@@ -29,6 +34,32 @@ impl<'a> RingView<'a> {
     ) -> Self {
         let is_starting = cx.chain.newest().is_some() && rollback.is_checking();
         Self { cx, gossip, detector, rollback, is_starting }
+    }
+
+    pub(in crate::cluster) fn may_vote(&self) -> bool {
+        self.rollback.may_vote()
+    }
+
+    /// Whether this node serves as a member, and reaches enough voters to decide a layout.
+    pub(in crate::cluster) fn may_settle(&self) -> bool {
+        let cx = self.cx;
+        let is_serving = !self.is_starting && !cx.stopping && cx.refused.is_none();
+        is_serving && cx.chain.layout().is_some_and(|it| it.has_majority(|node| cx.is_up(node)))
+    }
+
+    /// Whether a member proposes the links that are due. A node cannot adopt its removal from its
+    /// own ballot, so it leaves that proposal to other nodes.
+    pub(super) fn is_proposer(&self, layout: &Layout, node: NodeId) -> bool {
+        self.cx.is_up(node) && !layout.expels_next(node)
+    }
+
+    /// How long this node leaves a proposal to the members with lower ids.
+    pub(in crate::cluster) fn turn_ms(&self) -> u64 {
+        let Some(layout) = self.cx.chain.layout() else { return 0 };
+        let before = layout.roles.keys().take_while(|&&node| node < self.cx.me);
+        let turns = before.filter(|&&node| self.is_proposer(layout, node)).take(TURNS_MAX).count();
+        // Paxos takes two round trips, and the news of its result part of a third.
+        turns as u64 * (TURN_MS + 3 * self.cx.links.round_trips().longest_ms())
     }
 
     pub(super) fn report_of(&self, node: NodeId) -> Option<&Report> {

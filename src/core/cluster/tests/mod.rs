@@ -14,6 +14,7 @@ mod rollback;
 mod rollback_histories;
 mod room;
 mod seeds;
+mod settling;
 mod sites;
 mod strays;
 mod world;

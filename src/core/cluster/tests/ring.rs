@@ -8,7 +8,7 @@ use super::world::{World, settings};
 use crate::cluster::journal::CHAIN_LINKS_MAX;
 use crate::cluster::layout::chain::Chain;
 use crate::cluster::ring::{self, Command, Obstacle, Plan, ShardReport, Stage, Status};
-use crate::cluster::{ClusterExt, LayoutRingExt, Phase, Refusal};
+use crate::cluster::{ClusterExt, Layout, LayoutRingExt, Phase, Refusal};
 
 fn name(name: &str) -> String {
     name.to_owned()
@@ -29,11 +29,14 @@ pub(super) fn run(world: &mut World, node: usize, command: Command) -> Result<Pl
     outcomes.remove(0).1
 }
 
-/// The code with which a command is refused. Checks that nothing changed.
+/// The code with which a command is refused. Checks that only the epoch changed.
 pub(super) fn refused(world: &mut World, node: usize, command: Command) -> String {
-    let before = world.layout(node).cloned();
+    let contents = |world: &World| {
+        world.layout(node).map(|it| Layout { epoch: 0, previous: [0; 32], ..Layout::clone(it) })
+    };
+    let before = contents(world);
     let refusal = run(world, node, command).unwrap_err();
-    assert_eq!(world.layout(node).cloned(), before);
+    assert_eq!(contents(world), before);
     refusal.code
 }
 

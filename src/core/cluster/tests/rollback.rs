@@ -159,7 +159,7 @@ fn a_restored_node_routes_nothing_to_its_peers_under_a_layout_that_they_have_rep
     assert!(epoch(&world) < newest);
     for _ in 0..3_000 {
         world.run_ms(1);
-        assert!(epoch(&world) == newest || !world.reaches(1, 0), "{}", world.describe());
+        assert!(epoch(&world) >= newest || !world.reaches(1, 0), "{}", world.describe());
     }
     assert!(world.reaches(1, 0));
 }
@@ -302,7 +302,8 @@ fn a_member_with_a_wiped_wal_rebuilds_under_its_name() {
     let late = world.add(settings(3, &[1]));
     world.start(late);
     world.run_ms(8_000);
-    assert_eq!(world.layout(2).map(|layout| layout.epoch), Some(2), "{}", world.describe());
+    let has_joined = world.layout(2).unwrap().roles.contains_key(&world.id(late));
+    assert!(has_joined, "{}", world.describe());
 }
 
 /// The third node remembers both, and all three continue with its data.

@@ -11,6 +11,7 @@ use crate::api::{
     BucketChange, Command, Concurrent, Consistency, Fault, Merge, Op, Read, Reply, Request,
     RequestId, Scan, WriteContext,
 };
+use crate::cluster::View;
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::{LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::shard::protocol::{Input, Ticket};
@@ -39,6 +40,25 @@ fn a_bucket_change_is_acknowledged_once_it_is_in_the_layout() {
     let other = BucketChange { level: Some(Consistency::All.level()), ..create("carts") };
     assert!(matches!(define(&mut world, other), Reply::Fault(Fault::BadBucket { .. })));
     assert!(matches!(world.call(1, get(&carts)), Reply::Read(_)));
+}
+
+#[test]
+fn a_request_that_changes_nothing_is_judged_again_once_the_ballots_are_settled() {
+    let mut world = World::new(1, 3, 2, 3, 8, CALM);
+    define(&mut world, create("carts"));
+    let unsettled = View { settled_at: None, ..world.view(0) };
+    world.step(0, 0, Input::View(Arc::new(unsettled)));
+    let request =
+        Request { left_ms: 10_000, ..Request::new(Op::Define(Box::new(create("carts")))) };
+    let ticket = world.ask(0, 0, request);
+    assert_eq!(reply_after(&mut world, ticket, 5_000), None);
+
+    // The open ballot turns out to remove the bucket, so the request creates it again.
+    let layout = Arc::make_mut(&mut world.layout);
+    layout.buckets.remove(BucketId::named("carts"));
+    layout.epoch += 1;
+    world.publish();
+    assert_eq!(reply_after(&mut world, ticket, 5_000), Some(Reply::Defined { epoch: 4 }));
 }
 
 /// Commits a new bucket. The last shard of the last node does not learn of it.

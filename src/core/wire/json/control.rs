@@ -29,8 +29,9 @@
 //! * `owners`: members that own partitions.
 //! * `change`: null, or `what`, `phase`, and the partition replicas `done` of a `total`.
 //! * `queued`, `waits_for`: lists of text.
-//! * `settled`: no change is running or queued, and no reachable member is rebuilding or catching
-//!   up.
+//! * `undecided`: null, or text about a change that this node has long awaited a decision on.
+//! * `settled`: no change is undecided, running or queued, and no reachable member is rebuilding or
+//!   catching up.
 //! * in `members`: `site`, `zone`, `ring`, `voter`, `rebuilding`, `catching_up`: whether it lacks
 //!   missed writes or a vote in some log, and `leftover`: partitions that it has yet to delete.
 //!   `restore_waits_for` names the unreachable replicas that a restored member needs.
@@ -63,8 +64,8 @@ pub(super) const COMMANDS: [&str; 7] = [
 pub enum ControlRequest {
     /// The state of the ring.
     Status,
-    /// What the command would do.
-    Plan(Command),
+    /// What the command would do, within this many milliseconds.
+    Plan(Command, u32),
     /// To carry out the command within this many milliseconds.
     Apply(Command, u32),
 }
@@ -137,17 +138,18 @@ impl ControlCall {
             }
             _ => return Err(bad(format!("Unknown command: {name}"))),
         };
+        let left_ms = timeout_ms.unwrap_or(CHANGE_TIMEOUT_MS);
         Ok(Self::new(if arguments.dry_run == Some(true) {
-            ControlRequest::Plan(command)
+            ControlRequest::Plan(command, left_ms)
         } else {
-            ControlRequest::Apply(command, timeout_ms.unwrap_or(CHANGE_TIMEOUT_MS))
+            ControlRequest::Apply(command, left_ms)
         }))
     }
 
     fn new(request: ControlRequest) -> Self {
         Self {
             is_status: request == ControlRequest::Status,
-            is_dry_run: matches!(request, ControlRequest::Plan(_)),
+            is_dry_run: matches!(request, ControlRequest::Plan(..)),
             request: Some(request),
             answer: None,
         }
@@ -240,6 +242,7 @@ pub(super) fn add_ring(status: &mut Value, ring: &Status) {
         "change": change,
         "queued": ring.queued,
         "waits_for": ring.waits_for,
+        "undecided": ring.undecided,
         "shortages": ring.shortages,
         "sites": ring.sites,
     });

@@ -33,6 +33,7 @@ impl Driver {
             phase: Phase::Member,
             recall: Recall::Whole,
             layout: None,
+            settled_at: None,
             members: BTreeMap::new(),
         };
         let connection = Connection::new(VALUE_BYTES_MAX);

@@ -287,7 +287,9 @@ fn one(
         }
         (Body::Sums(sums), _) => sums.put(writer, reply),
         (Body::Tracking(enabling), _) => enabling.put(writer, reply),
-        (Body::KeyspaceEvents(it, _), Reply::Fault(fault)) => {
+        (Body::KeyspaceEvents(it, _), Reply::Fault(fault))
+            if !matches!(fault, Fault::OutcomeUnknown { .. }) =>
+        {
             config::put_unchanged(writer, it, fault, facts);
         }
         (_, Reply::Fault(fault)) => put_fault(writer, fault),

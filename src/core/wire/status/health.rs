@@ -44,6 +44,7 @@ impl Readiness {
         let worst = ring.and_then(waiting_restore);
         let worst = worst.or_else(|| ailments(view, gauges).next().map(|(_, sentence)| sentence));
         let worst = worst.or_else(|| slow_clock(view, gauges)).or_else(|| late_rollback(ring?));
+        let worst = worst.or_else(|| undecided_change(ring?));
         if let Some(failure) = Failure::worst(view, layout, gauges, ring) {
             return Self::failing(failure, absent, worst);
         }
@@ -176,6 +177,10 @@ fn late_rollback(ring: &Status) -> Option<String> {
     Some(format!("a rollback of node {} was found too late", member.name))
 }
 
+fn undecided_change(ring: &Status) -> Option<String> {
+    ring.undecided.as_ref().map(|_| String::from("a change of the cluster is undecided"))
+}
+
 fn smallest_replica_set(layout: &Layout) -> usize {
     layout.partition_ids().map(|id| layout.replica_set(id).len()).min().unwrap_or(0)
 }
@@ -240,6 +245,7 @@ mod tests {
             actor: Some(Actor::new(node(1).tag(), 2)),
             phase: Phase::Member,
             recall: Recall::Whole,
+            settled_at: None,
             layout: Some(Arc::new(Layout::bootstrap(ClusterId([7; 16]), 4, count, roles))),
             members: (2..=count).map(|it| (node(it), member(it))).collect(),
         }

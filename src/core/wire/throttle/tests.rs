@@ -15,7 +15,8 @@ use crate::wire::testing::{ME, VALUE_BYTES_MAX};
 fn demand_of(command: &str) -> Option<Demand> {
     let (name, phase, recall) = (String::new(), Phase::Member, Recall::Whole);
     let members = BTreeMap::new();
-    let view = View { me: ME, name, actor: None, phase, recall, layout: None, members };
+    let view =
+        View { me: ME, name, actor: None, phase, recall, layout: None, settled_at: None, members };
     let mut bytes = BytesMut::from(format!("{command}\n").as_bytes());
     let mut call = Connection::new(VALUE_BYTES_MAX.max(1 << 20)).decode(Mono(0), &mut bytes)?;
     Demand::of(&call.next_request().unwrap().1, &view)

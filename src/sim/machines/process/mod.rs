@@ -439,7 +439,7 @@ impl Process {
 
     /// Whether this node has taken part in a ballot for a layout that it does not know yet.
     pub(crate) fn has_open_ballot(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.cluster.promised().1.round > 0)
+        self.running.as_ref().is_some_and(|running| running.cluster.has_open_ballot())
     }
 
     pub(crate) fn ring_status(&self) -> Option<cluster::ring::Status> {

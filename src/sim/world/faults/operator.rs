@@ -182,14 +182,15 @@ impl Operator {
     }
 
     /// Whether every host that is not removed is a member with the newest layout, in which nothing
-    /// is changing and nobody is lost.
+    /// is undecided or changing, and nobody is lost.
     pub(crate) fn is_settled(&self, truth: &GroundTruth, hosts: &Hosts) -> bool {
         let Some(newest) = &truth.ring.newest else { return false };
         let mut present = (0..).zip(hosts.iter()).filter(|(it, _)| !self.is_removed(*it));
         !newest.is_changing()
             && hosts.lost_members(newest).next().is_none()
             && present.all(|(_, host)| {
-                let process = host.process.as_ref().filter(|it| !it.has_commands());
+                let process =
+                    host.process.as_ref().filter(|it| !it.has_commands() && !it.has_open_ballot());
                 let layout = process.and_then(Process::view).and_then(|it| it.layout.as_ref());
                 layout
                     .is_some_and(|it| it.epoch == newest.epoch && it.roles.contains_key(&host.node))

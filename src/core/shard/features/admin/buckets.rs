@@ -1,5 +1,9 @@
 //! Bucket creation and policy changes. The shard passes the change to the control plane. Once it
 //! appears in the layout, `propagation` replies.
+//!
+//! An earlier change may still be undecided, so the reply rests on a layout that has settled all
+//! ballots from before the request (`cluster/layout/settling.rs`). The change's own ballot does
+//! that. A request that changes nothing, or is refused, asks for a ballot of its own.
 
 use super::partitioning::PartitioningOp;
 use super::propagation::PropagationOp;
@@ -19,12 +23,26 @@ use crate::time::Mono;
 pub(crate) struct DefineOp {
     origin: Origin,
     change: Definition,
+    /// When the request arrived.
+    since: Mono,
     deadline: Deadline,
+    /// What the control plane was last asked for.
+    asked: Option<Ask>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ask {
+    Change,
+    Settle,
 }
 
 /// Whether the layout already contains the change; an error if the change is invalid.
 fn is_defined(view: &ShardView, change: &Definition) -> Result<bool, Fault> {
-    let is_missing = view.require_layout()?.clone().define(change)?;
+    let layout = view.require_layout()?;
+    if change.removes && !layout.buckets.exists(BucketId::named(&change.bucket.name)) {
+        return Err(Fault::NoBucket);
+    }
+    let is_missing = layout.clone().define(change)?;
     Ok(!is_missing)
 }
 
@@ -42,7 +60,7 @@ impl Operation for DefineOp {
                 let id = cx.new_request_id();
                 cx.abort(self.origin, Fault::bucket_change_timed_out(id, "too few voters agreed"))
             }
-            Event::ViewChange => self.on_view_change(cx),
+            Event::ViewChange => self.advance(cx),
             Event::Answer(..) | Event::RingChange => Some(self),
         }
     }
@@ -77,40 +95,63 @@ impl DefineOp {
         {
             change.bucket.set_consistency(consistency.level().into());
         }
-        let origin = Origin::Client(ticket);
-        let bucket = BucketId::named(&change.bucket.name);
-        if change.removes && !cx.view.require_layout()?.buckets.exists(bucket) {
-            return Err(Fault::NoBucket);
-        }
-        if change.may_close_bucket() {
-            return PartitioningOp::begin(cx, origin, change, left_ms);
-        }
-        let deadline = Deadline::after(cx.now.mono, left_ms);
-        if is_defined(cx.view, &change)? {
-            PropagationOp::begin(cx, origin, bucket, deadline);
-            return Ok(());
-        }
-        conversion::check_begin(cx.view, &change)?;
-        if change.is_plain() {
-            cx.out.changes.push((change.bucket.clone(), left_ms));
-        } else {
-            cx.out.index_changes.push((change.clone(), left_ms));
-        }
+        cx.view.require_layout()?;
+        let (origin, since) = (Origin::Client(ticket), cx.now.mono);
+        let deadline = Deadline::after(since, left_ms);
         let id = cx.operations.open();
-        let operation = Box::new(Self { origin, change, deadline });
-        cx.wait(id, Some(operation));
+        cx.start(
+            id,
+            Box::new(Self { origin, change, since, deadline, asked: None }),
+            Self::advance,
+        );
         Ok(())
     }
 
-    /// Checks whether the new view contains the change.
-    fn on_view_change(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
-        let bucket = BucketId::named(&self.change.bucket.name);
-        match is_defined(cx.view, &self.change) {
-            Ok(false) => return Some(self),
-            Ok(true) => PropagationOp::begin(cx, self.origin, bucket, self.deadline),
-            // A conflicting change was committed first.
-            Err(fault) => cx.fail(self.origin, fault),
+    /// Judges the change by the current view.
+    fn advance(self: Box<Self>, cx: &mut Context<'_>) -> Next<Self> {
+        let Some(layout) = cx.view.layout() else { return Some(self) };
+        let is_settled = cx.view.get().is_some_and(|view| view.settled_at >= Some(self.since));
+        // Without a majority nothing can be settled, and a refusal need not wait for its timeout.
+        let may_refuse = is_settled || !layout.has_majority(|node| cx.view.reaches(node));
+        let verdict = is_defined(cx.view, &self.change);
+        if self.change.may_close_bucket() && !matches!(verdict, Err(Fault::NoBucket)) {
+            let is_refused = verdict.is_err() || layout.needs_closing(&self.change);
+            if !(is_settled || may_refuse && is_refused) {
+                return self.ask(cx, Ask::Settle);
+            }
+            let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
+            return match PartitioningOp::begin(cx, self.origin, self.change, left_ms) {
+                Ok(()) => None,
+                Err(fault) => cx.abort(self.origin, fault),
+            };
         }
-        None
+        match verdict {
+            Ok(false) => self.ask(cx, Ask::Change),
+            Ok(true) if is_settled => {
+                let bucket = BucketId::named(&self.change.bucket.name);
+                PropagationOp::begin(cx, self.origin, bucket, self.deadline);
+                None
+            }
+            Err(fault) if may_refuse => cx.abort(self.origin, fault),
+            Ok(true) | Err(_) => self.ask(cx, Ask::Settle),
+        }
+    }
+
+    /// Passes a request to the control plane, unless that has it already.
+    fn ask(mut self: Box<Self>, cx: &mut Context<'_>, ask: Ask) -> Next<Self> {
+        if self.asked.replace(ask) == Some(ask) {
+            return Some(self);
+        }
+        let left_ms = self.deadline.left_ms_ceil(cx.now.mono);
+        if ask == Ask::Settle {
+            cx.out.index_changes.push((Definition::settling(), left_ms));
+        } else if let Err(fault) = conversion::check_begin(cx.view, &self.change) {
+            return cx.abort(self.origin, fault);
+        } else if self.change.is_plain() {
+            cx.out.changes.push((self.change.bucket.clone(), left_ms));
+        } else {
+            cx.out.index_changes.push((self.change.clone(), left_ms));
+        }
+        Some(self)
     }
 }

@@ -290,6 +290,8 @@ impl World {
             phase: Phase::Member,
             recall: RollbackStatus::Whole,
             layout: Some(Arc::clone(&self.layout)),
+            // Changes are committed at once, so no ballot is ever open.
+            settled_at: Some(Mono(u64::MAX)),
             members: members.collect(),
         }
     }
