@@ -78,17 +78,14 @@ impl Grammar {
 fn redacted(mut error: Error) -> Error {
     let context: Vec<_> = error.context().map(|(kind, value)| (kind, value.clone())).collect();
     for (kind, value) in context {
-        let value = match value {
-            ContextValue::String(text) if kind == ContextKind::InvalidValue => {
-                ContextValue::String(redact_address(&text))
-            }
-            ContextValue::String(text) => ContextValue::String(redact(&text)),
-            ContextValue::StyledStrs(tips) => ContextValue::StyledStrs(
-                tips.iter().map(|tip| redact(&tip.to_string()).into()).collect(),
-            ),
-            _ => continue,
-        };
-        error.insert(kind, value);
+        if let ContextValue::String(text) = value {
+            let is_value = kind == ContextKind::InvalidValue;
+            let text = if is_value { redact_address(&text) } else { redact(&text) };
+            error.insert(kind, ContextValue::String(text));
+        } else if let ContextValue::StyledStrs(tips) = value {
+            let tips = tips.iter().map(|tip| redact(&tip.to_string()).into()).collect();
+            error.insert(kind, ContextValue::StyledStrs(tips));
+        }
     }
     // The message of a value's parser may quote the value too, and cannot be replaced.
     let text = error.to_string();
