@@ -13,6 +13,8 @@ use crate::world::faults::{operator, sites};
 const FINISHING_US: u64 = 90_000_000;
 /// Time after which the operator looks at a cluster that has not settled.
 const OPERATOR_US: u64 = 15_000_000;
+/// Least time between two of the operator's actions. A refused one changes nothing to wait for.
+const PAUSE_US: u64 = 1_000_000;
 
 /// Heals everything and lets the ring changes finish, and then the removed hosts join again.
 pub(crate) fn finish_ring_changes(world: &mut World) {
@@ -32,6 +34,7 @@ pub(crate) fn finish_ring_changes(world: &mut World) {
         if let Some(site) = world.truth.budget.lost_site {
             world.on_ring_step(world.truth.sites.places(site)[0], RingStep::RemoveSite);
         }
+        world.run_until(world.env.now_us + PAUSE_US);
         let is_settled = world.wait_long(OPERATOR_US, is_settled);
         let removed: Vec<Place> = world.operator.removed.iter().copied().collect();
         let new_site = (0..world.truth.sites.len()).find(|&it| !world.truth.ring.stocked_sites[it]);
