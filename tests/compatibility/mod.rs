@@ -178,8 +178,9 @@ fn assert_policies(node: &Node, recorded: &str) {
     for expected in recorded {
         let bucket = buckets.iter().find(|it| it["name"] == expected["name"]).unwrap();
         for (field, value) in expected.as_object().unwrap() {
-            let is_default = field == "level" && (value == "sloppy" || value == "local");
-            assert!(is_default || &bucket[field] == value, "{field} of {bucket} was {value}");
+            let was_default = field == "level" && (value == "sloppy" || value == "local");
+            let expected = if was_default { &json!("strict") } else { value };
+            assert_eq!(&bucket[field], expected, "{field} of {bucket} was {value}");
         }
     }
 }

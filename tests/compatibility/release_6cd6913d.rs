@@ -163,6 +163,27 @@ fn directories_of_two_sites_open_whole_and_take_writes() {
 }
 
 #[test]
+fn buckets_follow_the_new_default_level_until_the_old_one_is_chosen() {
+    const NOTE: &str = "the default consistency level is now strict";
+    let level = |node: &Node, bucket| words_in(node, bucket, "KV.CONSISTENCY").concat();
+    for (mut nodes, old) in
+        [(start(RELEASE, "masterless", 3), "sloppy"), (start_sites(RELEASE), "local")]
+    {
+        let printed = nodes[0].printed();
+        let note = printed.lines().find(|line| line.contains(NOTE)).unwrap();
+        assert!(note.contains("unchosen") && note.contains(&format!("--level {old}`")), "{note}");
+        assert_eq!(["default", "db1", "unchosen"].map(|it| level(&nodes[0], it)), ["strict"; 3]);
+
+        call(&nodes[0], &json!({"cmd": "BUCKET_SET", "bucket": "default", "level": old}));
+        nodes[0].stop();
+        nodes[0].start();
+        let levels = ["default", "db1", "unchosen"].map(|it| level(&nodes[0], it));
+        assert_eq!(levels, [old, "strict", "strict"]);
+        assert_eq!(nodes[0].printed().matches(NOTE).count(), 1);
+    }
+}
+
+#[test]
 fn secondaries_go_on_from_their_directories_and_the_primary_rejoins() {
     assert_takes_writes(&assert_primary_rejoins(RELEASE), 6);
 }
