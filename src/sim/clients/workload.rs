@@ -174,16 +174,15 @@ impl<'a> Workload<'a> {
     }
 
     fn draw_level(&mut self) -> Consistency {
+        use Consistency::{All, One, Quorum, Sloppy, Strict};
+        const USUAL: [Consistency; 10] =
+            [One, Sloppy, Sloppy, Quorum, Quorum, Strict, Strict, Strict, Strict, All];
         match self.rng.random_range(0..10_u8) {
-            0 => Consistency::One,
-            2..=6 if self.is_available => Consistency::Available,
-            1..=6 if self.is_local => Consistency::Local,
-            1..=5 if self.options.sessions => Consistency::One,
-            1 | 2 => Consistency::Sloppy,
-            3 | 4 => Consistency::Quorum,
-            5..=8 => Consistency::Strict,
-            _ if self.is_local => Consistency::Each,
-            _ => Consistency::All,
+            2..7 if self.is_available => Consistency::Available,
+            1..7 if self.is_local => Consistency::Local,
+            9 if self.is_local => Consistency::Each,
+            1..6 if self.options.sessions => One,
+            tenth => USUAL[usize::from(tenth)],
         }
     }
 

@@ -427,6 +427,31 @@ fn conflicts_lists_keys_with_siblings_winner_first() {
 }
 
 #[test]
+fn a_replica_that_is_behind_neither_hides_a_conflict_nor_shows_a_resolved_one() {
+    let mut world = World::new(11, 3, 1, 3, 1, faults(0));
+    (world.gossips, world.loses_syncs) = (false, true);
+    let [missed, resolved] = ["missed", "resolved"].map(Key::plain);
+    let mut write = |cut: &[(usize, usize)], key, value: &'static str, context| {
+        world.cut = cut.iter().copied().collect();
+        world.publish();
+        assert!(matches!(world.call(0, put(key, value, context)), Reply::Written(_)));
+        world.run_until(world.now.mono.plus_ms(20));
+    };
+    let (blind, cut_off) = (|| WriteContext::Token(Bytes::new()), [(0, 2), (1, 2)]);
+    write(&[], &missed, "a", blind());
+    write(&[], &resolved, "b", blind());
+    write(&[], &resolved, "c", blind());
+    write(&cut_off, &missed, "d", blind());
+    write(&cut_off, &resolved, "e", WriteContext::Known);
+    let request = Request::new(Op::Conflicts { bucket: BucketId(0), cursor: Token(0), limit: 10 });
+    assert!(matches!(world.call(2, request.clone()), Reply::Fault(Fault::Unavailable { .. })));
+    world.cut.clear();
+    world.publish();
+    let Reply::Conflicts(found) = world.call(2, request) else { panic!("it has a majority") };
+    assert_eq!(found.items.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), [missed]);
+}
+
+#[test]
 fn explain_says_what_each_replica_holds_and_who_is_silent() {
     let mut world = World::new(12, 5, 2, 3, 16, faults(50));
     fill(&mut world, 10);

@@ -1,6 +1,6 @@
 // The lists of keys: search results, a bucket's keys, and the keys that have siblings.
 
-import { get, hasMajority, keyLink, keysLink } from "./api.js";
+import { get, keyLink, keysLink } from "./api.js";
 import { bytesOf, keyName, printable } from "./bytes.js";
 import { createKey } from "./create.js";
 import { card, counted, empty, h, notice, paged, show, table } from "./dom.js";
@@ -58,13 +58,10 @@ export async function keysPage(root, visit) {
 
 export async function conflictsPage(root, { bucket }) {
   const keys = h("div", { id: "conflicts" });
-  // The list comes from one replica of each partition, which may be cut off from the others.
-  const isComplete = await hasMajority(bucket);
-  const nothing = isComplete ? "No conflicts." : "Those that answer have none.";
   show(root, h("h1", {}, `Conflicts in ${bucket}`),
-    !isComplete && notice("warn", "Too few replicas answer, so conflicts may be missing."),
     card("Keys with siblings", "written concurrently; open one to resolve it", keys));
-  await paged(keys, ["Key", "Siblings", "Newest value"], nothing, async (cursor, limit) => {
+  const columns = ["Key", "Siblings", "Newest value"];
+  await paged(keys, columns, "No conflicts.", async (cursor, limit) => {
     const page = await get("v1/conflicts", { bucket, cursor, limit, ...LISTED });
     const row = ({ key, siblings }) =>
       [link(bucket, key), String(siblings.length), preview(siblings[0])];

@@ -14,10 +14,13 @@
 //! merged key by key, up to the token that all of them reached. A key missing from a replica's page
 //! is absent there, and the bases of that replica's clock say which of its versions are gone.
 //!
+//! For CONFLICTS, each replica lists only its keys with siblings. Such a key is left out if another
+//! replica has seen all those siblings and lists no conflict.
+//!
 //! If a partition is unavailable or the request times out, the page ends before that partition.
 //! Only a page that made no progress fails.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -206,8 +209,6 @@ impl ScanOp {
             return Err(Fault::BadCursor { text });
         }
         scan.cursor = scan.cursor.block();
-        // List conflicts as one replica sees them; a read shows the result across replicas.
-        let consistency = if conflicts { consistency.one() } else { consistency };
         let limit = usize::try_from(scan.limit).unwrap_or(usize::MAX).clamp(1, PAGE_KEYS_MAX);
         let used = used.unwrap_or_else(|| cx.view.partitions_of(scan.bucket));
         let shows_siblings = scan.values;
@@ -398,7 +399,7 @@ impl ScanOp {
     fn take(&mut self, view: &ShardView, unix_ms: u64) -> bool {
         let lists_expired = self.lists_expired();
         let range = self.ranges.front_mut().expect("the caller looked at it");
-        let (merged, next) = range.merged();
+        let (merged, next) = if self.conflicts { range.conflicts() } else { range.merged() };
         self.items.reserve(merged.len());
         for (key, mut object) in merged {
             let is_full = self.items.len() >= self.limit || self.bytes >= PAGE_BYTES_MAX;
@@ -510,6 +511,28 @@ impl Range {
         let ReplicaPage { mut items, next, .. } = merged.expect("enough members answered");
         items.retain(|(key, _)| next.is_none_or(|next| key.token < next));
         (items, next)
+    }
+
+    /// Like `merged`, for pages of the keys that have siblings.
+    fn conflicts(&mut self) -> (Vec<(Key, Object)>, Option<Token>) {
+        let (mut listed, mut pages) = (BTreeMap::<Key, Object>::new(), Vec::new());
+        for ReplicaPage { items, known, next } in self.query.replicas.take_answers() {
+            let mut keys: Vec<_> = items.iter().map(|(key, _)| key.clone()).collect();
+            keys.sort_unstable();
+            pages.push((keys, known, next));
+            for (key, object) in items {
+                let merged = listed.entry(key).or_default();
+                *merged = reconcile(merged, &object);
+            }
+        }
+        let next = pages.iter().filter_map(|(.., next)| *next).min();
+        listed.retain(|key, object| {
+            let is_resolved = pages.iter().any(|(keys, known, _)| {
+                object.dots().all(|dot| known.covers(dot)) && keys.binary_search(key).is_err()
+            });
+            next.is_none_or(|next| key.token < next) && object.entries.len() > 1 && !is_resolved
+        });
+        (listed.into_iter().collect(), next)
     }
 }
 

@@ -25,14 +25,10 @@ impl Parser<'_> {
 
 /// The type that a request names, unless that is a string.
 pub(super) fn kind(fields: &Fields<'_>) -> Option<Kind> {
-    // Older clients may send fields of these names for purposes of their own.
-    [(Field::Type, "type"), (Field::Collection, "collection")].into_iter().find_map(
-        |(field, label)| {
-            let name =
-                fields.text(field).unwrap_or_default().filter(|it| Kind::field_for(it) == label)?;
-            Kind::from_name(&name).filter(|&kind| kind != Kind::String)
-        },
-    )
+    [Field::Type, Field::Collection].into_iter().find_map(|field| {
+        let name = fields.text(field).unwrap_or_default()?;
+        Kind::from_name(&name).filter(|&kind| kind != Kind::String)
+    })
 }
 
 /// Refuses a collection in a batch, which would otherwise be stored as a string.
