@@ -94,7 +94,6 @@ CROSSED_BOUNDS = [
     "a peer's position waited to be stored",
     "a write met a replica that had been without its locks for long",
     "a log dropped a stored result",
-    "a losing sibling was dropped at the limit",
     "an unused permit expired",
 ]
 

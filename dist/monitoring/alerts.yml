@@ -185,13 +185,6 @@ groups:
           summary: "Site {{ $labels.peer_site }} is over a minute behind {{ $labels.instance }}."
           description: "Losing this site now would lose writes. Check the link and sync_bytes_per_s."
 
-      - alert: PeerageConflictsDropped
-        expr: increase(peerage_conflicts_dropped_total[1h]) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }} has dropped concurrent values."
-          description: "Write with contexts, or give the bucket the view siblings."
-
       - alert: PeerageRingChangeBlocked
         expr: peerage_ring_change_blocked == 1
         for: 15m

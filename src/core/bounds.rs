@@ -98,8 +98,6 @@ bounds! {
     BackdatingMs = "backdating_ms", 15_000, crate::limits::TIMEOUT_MS_MAX as u64;
     /// How long a node relies on its reading of a peer's clock. Then writes first read a majority.
     ClockLeaseMs = "clock_lease_ms", 1_500, 3_000;
-    /// The losing siblings of a key that shows one winner. A write drops the oldest beyond it.
-    Losers = "losers", 1, crate::limits::LOSERS_MAX as u64;
     /// The context entries that a small value keeps after a rebuild. With more, it is rewritten
     /// without those that the partition's clock covers.
     ContextEntries = "context_entries", 1, 16;

@@ -185,13 +185,6 @@ pub(crate) const PAGE_READ_TIMEOUT_MS: u32 = 5_000;
 pub const SIBLINGS_MAX: usize = 64;
 /// Bytes of siblings, the new value included, beyond which such a write is refused.
 pub const SIBLING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Losing siblings that a key keeps in a bucket whose reads return only the winner. A write without
-/// a context token drops the oldest.
-pub const LOSERS_MAX: usize = 8;
-/// Bytes of losers that a key keeps in such a bucket. The newest is kept whatever its size.
-pub const LOSER_BYTES_MAX: usize = 64 * 1024;
-/// Age at which a losing sibling may be dropped, in milliseconds: seven days.
-pub const LOSER_AGE_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
 /// The deduplication window: how long a node remembers a client's request id, in milliseconds.
 pub const REQUEST_MEMORY_MS: u64 = 600_000;
 /// Most request ids that a node remembers across its shards: about 128 bytes each, 48 MiB. If more
@@ -722,8 +715,8 @@ const _: () = {
     assert!(TRANSACTION_BYTES_MAX < FRAME_BYTES_MAX);
     // Each replica may accept this much before it hears from the others.
     assert!(VALUE_BYTES_CEILING <= SIBLING_BYTES_MAX);
-    assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < FRAME_BYTES_MAX / (REPLICAS_MAX as usize));
-    assert!(SIBLING_BYTES_MAX + LOSER_BYTES_MAX < LINK_FRAME_BYTES_MAX / REPLICA_SET_MAX as usize);
+    assert!(SIBLING_BYTES_MAX < FRAME_BYTES_MAX / (REPLICAS_MAX as usize));
+    assert!(SIBLING_BYTES_MAX < LINK_FRAME_BYTES_MAX / REPLICA_SET_MAX as usize);
     assert!(COMMAND_KEYS_MAX * 2 < RESP_ARRAY_MAX);
     assert!(HEDGE_MS_MAX < REPLICA_TIMEOUT_MS);
     assert!(PARTITIONS_DEFAULT.is_power_of_two() && PARTITIONS_MAX.is_power_of_two());

@@ -47,7 +47,6 @@ pub const NAMES: &[&str] = &[
     "a write left three siblings or more",
     "a write from another site was passed on",
     "a write bypassed a silent relay",
-    "a losing sibling was dropped at the limit",
     "the token of a stale reader was merged",
     "a retry found the value of its earlier attempt",
     "a retry was answered from memory",

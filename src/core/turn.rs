@@ -223,11 +223,6 @@ impl Worker {
         self.store.corrupt_reads()
     }
 
-    /// The losing values that writes led by this shard have dropped since it started.
-    pub fn conflicts_dropped(&self) -> u64 {
-        self.shard.counters().conflicts_dropped
-    }
-
     /// Whether heavy writers on all shards should wait for this one's evictions.
     pub fn is_eviction_outpaced(&self) -> bool {
         self.shard.is_eviction_outpaced()

@@ -63,8 +63,6 @@ tests:
       - {series: 'peerage_site_reachable{instance="well",peer_site="us"}', values: "1+0x63 0 1+0x6"}
       - {series: 'peerage_site_lag_seconds{instance="sick",peer_site="us"}', values: "0+60x70"}
       - {series: 'peerage_site_lag_seconds{instance="well",peer_site="us"}', values: "5+0x70"}
-      - {series: 'peerage_conflicts_dropped_total{instance="sick"}', values: "0+1x70"}
-      - {series: 'peerage_conflicts_dropped_total{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_ring_change_blocked{instance="sick"}', values: "1+0x70"}
       - {series: 'peerage_ring_change_blocked{instance="well"}', values: "0+0x70"}
       - {series: 'peerage_elections_total{instance="sick"}', values: "0+1x70"}

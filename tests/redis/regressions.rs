@@ -97,24 +97,18 @@ fn a_value_that_the_coordinator_missed_does_not_return_at_expiry() {
 }
 
 #[test]
-fn the_newest_losing_value_is_kept_whatever_its_size_and_drops_are_reported() {
+fn a_pool_of_connections_never_meets_a_value_that_it_has_replaced() {
     let nodes = cluster(1, 2);
-    let mut clients = [(); 3].map(|()| nodes[0].resp());
-    clients[0].say("SET k old");
-    for client in &mut clients {
+    let mut pool = [(); 3].map(|()| nodes[0].resp());
+    pool[0].say("SET k old");
+    for client in &mut pool {
         client.say("GET k");
     }
-    let mut write =
-        |index: usize, byte: u8| clients[index].call(&[b"SET", b"k", &vec![byte; 70_000]]);
-    write(0, b'a');
-    write(1, b'b');
-    let siblings = || nodes[0].json().call(&json!({"cmd": "GET", "key": "k"}))["siblings"].clone();
-    assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(0)));
-    write(2, b'c');
-    assert_eq!((siblings(), &nodes[0].status()["conflicts_dropped"]), (json!(2), &json!(1)));
-    let shown = |name: &str| printed(&cli(&[name, "--addr", &nodes[0].addr(), "-o", "table"]));
-    assert!(shown("status").contains("dropped by this node since startup: 1"));
-    assert!(shown("conflicts").contains("has dropped 1 losing value"));
+    for (client, value) in pool.iter_mut().zip(["a", "b", "c"]) {
+        client.say(&format!("SET k {value}"));
+    }
+    let read = nodes[0].json().call(&json!({"cmd": "GET", "key": "k", "siblings": true}));
+    assert_eq!(read["values"], json!(["c"]));
 }
 
 #[test]

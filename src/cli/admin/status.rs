@@ -483,7 +483,7 @@ impl Conflicts {
         let columns = &["key", "shown", "value", "version", "written_ms"];
         let mut printer = Printer::new(self.client.format(), columns, io::stdout().lock());
         let (mut cursor, mut left) = (self.cursor, self.limit.unwrap_or(u64::MAX));
-        let (next, dropped) = loop {
+        let next = loop {
             let call = Call::read("CONFLICTS").text("cursor", &cursor.to_string());
             let call = call.json("summarize", "true");
             let answer = client.call(&call.number("limit", left.min(1_000)))?;
@@ -496,7 +496,7 @@ impl Conflicts {
             }
             match answer.number("cursor").filter(|next| *next != 0) {
                 Some(next) if left > 0 => cursor = next,
-                next => break (next, answer.number("dropped")),
+                next => break next,
             }
         };
         let rows = printer.end().map_err(Failure::output)?;
@@ -504,10 +504,6 @@ impl Conflicts {
             eprintln!("peerage: there may be more; continue with --cursor {next}");
         } else if rows == 0 {
             eprintln!("peerage: no key has more than one value");
-        }
-        if let Some(dropped) = dropped {
-            let dropped = counted(dropped, "losing value");
-            eprintln!("peerage: this node has dropped {dropped} since it started");
         }
         Ok(())
     }

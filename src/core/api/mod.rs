@@ -208,8 +208,7 @@ pub enum WriteContext {
     /// Every version that the leader holds.
     #[default]
     Known,
-    /// One version. No connection makes such a write; it arrives only from a peer of release 0.1.5
-    /// or earlier.
+    /// The same as `Known`. Only a peer of release 0.1.5 or earlier sends it.
     Shown(Dot),
     /// A context token from a read, not yet verified. An empty token supersedes nothing.
     Token(Bytes),

@@ -270,8 +270,6 @@ fn replication(out: &mut Exposition, shared: &Shared) {
     out.counter("peerage_sibling_reads_total", help, sum(|shard| shard.sibling_reads.get()));
     let help = "Writes that left siblings.";
     out.counter("peerage_sibling_writes_total", help, sum(|shard| shard.sibling_writes.get()));
-    let help = "Concurrent values dropped at the limits on losing siblings.";
-    out.counter("peerage_conflicts_dropped_total", help, stats.gauges.conflicts_dropped());
 }
 
 fn membership(out: &mut Exposition, shared: &Shared, view: &View, ring: Option<&Status>) {

@@ -262,7 +262,7 @@ impl Shell {
         shared.stats.metrics.turns.increment();
         shared.stats.metrics.inputs.add(taken.len() as u64);
         let now = shared.clock.now();
-        let (dropped, evicted) = (worker.conflicts_dropped(), worker.evicted());
+        let evicted = worker.evicted();
         self.pass_subscriptions(worker);
         self.pass_interests(worker);
         step(worker, now, taken, turn);
@@ -274,9 +274,6 @@ impl Shell {
         }
         if worker.evicted() > evicted {
             shared.stats.gauges.add_evicted_keys(worker.evicted() - evicted);
-        }
-        if worker.conflicts_dropped() > dropped {
-            shared.stats.gauges.add_conflicts_dropped(worker.conflicts_dropped() - dropped);
         }
         shared.stats.shards[usize::from(self.id.0)].publish(worker);
         shared.stats.metrics.detours.add(worker.take_non_replica_requests());

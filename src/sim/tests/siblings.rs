@@ -8,7 +8,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use peerage_core::api::Consistency;
 use peerage_core::causality::decode_context;
 use peerage_core::hash::Key;
-use peerage_core::limits::LOSERS_MAX;
 
 use super::is_full;
 use crate::application::try_once;
@@ -162,8 +161,8 @@ impl Application for Editors {
         let most = self.most_siblings;
         println!("{lost} of {all} acknowledged writes lost; up to {most} siblings");
         match lost {
-            0 if most > LOSERS_MAX + 1 => Ok(()),
-            0 => Err(format!("{most} siblings do not reach the cap on losing values")),
+            0 if most > EDITORS => Ok(()),
+            0 => Err(format!("{most} siblings are too few to show that none is dropped")),
             _ => Err(format!("{lost} of {all} acknowledged writes are gone, and nobody read them")),
         }
     }

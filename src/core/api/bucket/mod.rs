@@ -38,8 +38,7 @@ pub struct Policy {
 /// The retention policy for unresolved siblings (concurrent values).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Concurrent {
-    /// Keep the winner, and a few losers for a limited time, so that clients that never resolve
-    /// siblings cannot fill the disk.
+    /// Losing siblings are invisible to plain reads, and expire with the winner.
     #[default]
     Winner,
     /// Keep every sibling until a write supersedes it. Refuse a write that would create too many.

@@ -179,8 +179,6 @@ pub struct Recovered {
 /// A shard's counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Losing siblings that writes dropped because they were too many or too old.
-    pub conflicts_dropped: u64,
     /// Objects sent to replicas that a read found stale.
     pub read_repairs: u64,
     /// Keys that anti-entropy pushed to other replicas.

@@ -13,7 +13,7 @@ use crate::api::{
 };
 use crate::cluster::View;
 use crate::hash::{BucketId, Key, Token};
-use crate::limits::{LOSERS_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
+use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::shard::protocol::{Input, Ticket};
 
 const CALM: Faults = Faults { lost: 0, doubled: 0, delay_us: 200, sync_us: 200, cold: 0 };
@@ -192,7 +192,7 @@ fn a_key_with_a_rule_keeps_every_sibling_until_a_write_that_was_shown_all() {
         ..BucketChange::default()
     };
     assert_eq!(define(&mut world, set(Some(Merge::Union))), Reply::Defined { epoch: 2 });
-    let count = LOSERS_MAX + 5;
+    let count = 13;
     for index in 0..count {
         let blind = put(&cart, format!("[{index}]"), WriteContext::Token(Bytes::new()));
         world.call(index % 3, blind);

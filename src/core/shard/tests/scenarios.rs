@@ -9,7 +9,7 @@ use crate::api::{
 };
 use crate::causality::{Actor, Object, VersionVector, encode_context};
 use crate::hash::{Key, PartitionId};
-use crate::limits::{LOSER_AGE_MS_MAX, LOSERS_MAX, PARKED_INPUTS_MAX};
+use crate::limits::PARKED_INPUTS_MAX;
 use crate::shard::dispatch::{Shard, ShardConfig};
 use crate::shard::protocol::{CallId, Input, Message, Output, ReplicaItem, Ticket};
 use crate::shard::replica::{Lookup, Table};
@@ -402,23 +402,6 @@ fn tokens_that_no_reply_gave_are_refused() {
 }
 
 #[test]
-fn two_clients_that_were_shown_the_same_value_both_keep_theirs() {
-    let mut world = one_node();
-    let key = Key::plain("k");
-    let first = written(world.call(0, put(&key, "0", WriteContext::Known))).dot;
-    world.call(0, put(&key, "1", WriteContext::Shown(first)));
-    world.call(0, put(&key, "2", WriteContext::Shown(first)));
-    let both = read(world.call(0, get(&key)));
-    assert_eq!(values(&both), [b"2", b"1"], "the winner first");
-    // A client that saw only the winner replaces only the winner, although one actor minted both.
-    world.call(0, put(&key, "3", WriteContext::Shown(both.siblings[0].dot)));
-    let read_again = read(world.call(0, get(&key)));
-    assert_eq!(values(&read_again), [b"3", b"1"]);
-    let all = WriteContext::Token(read_again.context);
-    assert_eq!(written(world.call(0, put(&key, "4", all))).siblings, 1);
-}
-
-#[test]
 fn the_token_of_a_write_covers_nothing_that_its_writer_was_not_shown() {
     let mut world = one_node();
     let key = Key::plain("k");
@@ -443,40 +426,6 @@ fn requests_at_a_non_replica_are_counted() {
     let units = world.nodes.iter_mut().flat_map(|node| &mut node.units);
     let detours: u64 = units.map(|unit| unit.shard.take_non_replica_requests()).sum();
     assert_eq!(detours, 4 * 2 * 2, "two of three nodes hold no copy, whatever their shards do");
-}
-
-#[test]
-fn losing_siblings_are_bounded_and_counted_when_dropped() {
-    let mut world = one_node();
-    let key = Key::plain("k");
-    // Plain writes from connections whose last read returned a value that has since been replaced.
-    let gone = written(world.call(0, put(&key, "gone", WriteContext::Known))).dot;
-    let stale = || WriteContext::Shown(gone);
-    for index in 0..LOSERS_MAX + 4 {
-        world.call(0, put(&key, format!("v{index}"), stale()));
-    }
-    let shown = read(world.call(0, get(&key)));
-    assert_eq!(shown.siblings.len(), LOSERS_MAX + 1);
-    assert_eq!(shown.siblings[0].payload, "v11");
-    assert_eq!(shown.siblings[LOSERS_MAX].payload, "v3", "the oldest went");
-    assert_eq!(world.nodes[0].units[0].shard.counters().conflicts_dropped, 3);
-    // Large losers are limited by their total size.
-    let large = Key::plain("large");
-    for _ in 0..4 {
-        world.call(0, put(&large, vec![0; 30_000], stale()));
-    }
-    assert_eq!(read(world.call(0, get(&large))).siblings.len(), 3);
-    // The newest is kept whatever its size.
-    for byte in 1..=3 {
-        world.call(0, put(&large, vec![byte; 70_000], stale()));
-    }
-    let kept = read(world.call(0, get(&large))).siblings;
-    assert_eq!(kept.iter().map(|entry| entry.payload[0]).collect::<Vec<_>>(), [3, 2]);
-    // The next write drops old losers.
-    let later = world.now.mono.plus_ms(LOSER_AGE_MS_MAX + 1_000);
-    world.run_until(later);
-    world.call(0, put(&key, "new", stale()));
-    assert_eq!(values(&read(world.call(0, get(&key)))), [b"new"]);
 }
 
 #[test]

@@ -119,17 +119,6 @@ fn hint_note(facts: &Facts<'_>) -> Option<String> {
     (count > 0).then(|| format!("hints stored for other members: {count} ({bytes} bytes), {pace}"))
 }
 
-/// A note for the operator, if any losing value was dropped.
-fn dropped_note(facts: &Facts<'_>) -> Option<String> {
-    let count = facts.gauges.conflicts_dropped();
-    (count > 0).then(|| {
-        format!(
-            "concurrent values dropped by this node since startup: {count}; writes with a context, \
-             and buckets with the view siblings, drop none"
-        )
-    })
-}
-
 /// STATUS: the cluster as this node sees it.
 pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&Status>) {
     let view = facts.view;
@@ -146,7 +135,6 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
     notes.extend(facts.gauges.flush_notes().into_iter().chain(facts.gauges.index.notes()));
     let search: Map<String, Value> =
         facts.gauges.index.figures().map(|(name, figure)| (name.into(), figure.into())).collect();
-    notes.extend(dropped_note(facts));
     notes.extend(layout.into_iter().flat_map(fragile_sites));
     let (clocks, lost_lines) = (facts.gauges.clocks(), facts.gauges.log_lines_dropped());
     notes.extend(clocks.notes.iter().cloned());
@@ -182,7 +170,6 @@ pub(super) fn put_status(out: &mut BytesMut, facts: &Facts<'_>, ring: Option<&St
         "divergence": gauges(facts, "sync_"),
         "hints": hints(facts),
         "search": search,
-        "conflicts_dropped": facts.gauges.conflicts_dropped(),
         "log_lines_dropped": lost_lines,
         "clock": {
             "now_ms": facts.now.unix_ms,

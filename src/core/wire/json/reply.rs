@@ -35,12 +35,12 @@ use crate::causality::{Entry, SessionToken, VersionVector, written_ms};
 use crate::hash::{BucketId, Key, Token};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::redis::merge;
+use crate::wire::Facts;
 use crate::wire::call::pages::Shown;
 use crate::wire::call::{self, Contents, Replies, Walked};
 use crate::wire::shown::plain;
 use crate::wire::status::replication;
 use crate::wire::write::{put_decimal, put_length};
-use crate::wire::{Facts, GaugesExt};
 pub(super) use conditional::Update;
 
 /// How one line is answered.
@@ -340,7 +340,7 @@ impl Writer<'_> {
             (Body::Explain, Reply::Explained(it)) => self.explained(&it, Contents::default()),
             (Body::Searched { is_refined }, Reply::Searched(it)) => self.searched(&it, is_refined),
             (Body::Verified { contents }, Reply::Verified(it)) => self.verified(&it, contents),
-            (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts, facts),
+            (Body::Conflicts, Reply::Conflicts(conflicts)) => self.conflicts(&conflicts),
             (Body::Outcome, Reply::Outcome(settled)) => self.settled(&settled),
             (Body::Defined, Reply::Defined { epoch }) => self.only("epoch", epoch),
             (body, reply) => unreachable!("{body:?} is not answered by {reply:?}"),
@@ -679,7 +679,7 @@ impl Writer<'_> {
         self.close();
     }
 
-    fn conflicts(&mut self, conflicts: &Conflicts, facts: &Facts<'_>) {
+    fn conflicts(&mut self, conflicts: &Conflicts) {
         let all_text = conflicts.items.iter().all(|(key, siblings)| {
             is_text(&key.bytes) && siblings.iter().all(|entry| is_text(&collection::shown(entry)))
         });
@@ -704,10 +704,6 @@ impl Writer<'_> {
         }
         self.raw("]");
         self.cursor(conflicts.next.cursor());
-        let dropped = facts.gauges.conflicts_dropped();
-        if dropped > 0 {
-            self.number("dropped", dropped);
-        }
         self.close();
     }
 

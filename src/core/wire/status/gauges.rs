@@ -66,8 +66,6 @@ pub struct Gauges {
     hints: [AtomicU64; 4],
     /// What the node knows about the primary, in primary-secondary mode.
     replication: Mutex<Option<Replication>>,
-    /// Losing values that writes led by this node have dropped since startup.
-    conflicts_dropped: AtomicU64,
     /// Keys that this node has evicted since startup.
     evicted_keys: AtomicU64,
     /// Client connections served since startup.
@@ -338,16 +336,6 @@ pub impl Gauges {
 
     fn evicted_keys(&self) -> u64 {
         self.evicted_keys.load(Ordering::Relaxed)
-    }
-
-    /// Counts losing values that a shard has dropped.
-    fn add_conflicts_dropped(&self, count: u64) {
-        self.conflicts_dropped.fetch_add(count, Ordering::Relaxed);
-    }
-
-    /// Losing values that writes led by this node have dropped since startup.
-    fn conflicts_dropped(&self) -> u64 {
-        self.conflicts_dropped.load(Ordering::Relaxed)
     }
 
     /// The value of the gauge with this name.

@@ -18,7 +18,7 @@ use crate::api::Expiry;
 use crate::causality::{NodeTag, Overwrite, lasts_until_ms};
 use crate::hash::BucketId;
 use crate::time::Hlc;
-use Step::{Delete, Expire, GetAndSet, Purge, Set, SetKeepingTtl, Sibling, Sync, Wait};
+use Step::{Delete, Expire, Purge, Set, SetKeepingTtl, Sibling, Sync, Wait};
 
 /// A history begins at time 0, and may go on to `SOON`.
 const SOON: u64 = 10;
@@ -31,8 +31,6 @@ enum Step {
     SetKeepingTtl,
     /// A write with an empty context.
     Sibling(u64),
-    /// A write that replaces the value which a plain read has just shown.
-    GetAndSet,
     Expire(u64),
     Delete,
     Purge,
@@ -106,7 +104,6 @@ impl Model {
             Set(at_ms) => set(at_ms),
             SetKeepingTtl => set(shown.first()?.1),
             Sibling(at_ms) => Operation { ends_losers: false, removed_values: 0, ..set(at_ms) },
-            GetAndSet => Operation { removed_values: shown.first()?.0, ..set(NEVER) },
             Delete => (held != 0).then_some(removal)?,
             Expire(until_ms) => {
                 let value = shown.first()?.0;
@@ -181,7 +178,6 @@ impl Cluster {
             Set(_) => {}
             SetKeepingTtl => write.expiry = Expiry::Kept,
             Sibling(_) => write.seen = Seen::Upto(VersionVector::new()),
-            GetAndSet => write.seen = Seen::Only(stored.live_winner(now_ms)?.dot),
             Expire(_) => write.renew(&stored, stored.live_winner(now_ms)?, now_ms),
             Delete => write.value = None,
         }
@@ -254,7 +250,7 @@ fn check_histories(keeps_siblings: bool, start: &[Step], steps: &[Step]) {
 
 #[test]
 fn concurrent_changes_of_expiry_leave_one_value_with_the_latest_time() {
-    check_histories(false, &[Set(LATER)], &[Expire(SOON), Expire(NEVER), SetKeepingTtl, GetAndSet]);
+    check_histories(false, &[Set(LATER)], &[Expire(SOON), Expire(NEVER), SetKeepingTtl]);
 }
 
 #[test]
@@ -273,6 +269,6 @@ fn losers_end_with_a_blind_write_and_outlive_one_with_a_context() {
 
 #[test]
 fn kept_siblings_expire_one_by_one() {
-    let steps = [Sibling(NEVER), Expire(SOON), Expire(LATER), GetAndSet, Wait, Purge];
+    let steps = [Sibling(NEVER), Expire(SOON), Expire(LATER), Wait, Purge];
     check_histories(true, &[Set(LATER)], &steps);
 }

@@ -161,7 +161,7 @@ impl Partition {
             return;
         }
         // Any other write says exactly what it replaces.
-        if matches!(seen, Seen::All | Seen::Only(_)) {
+        if *seen == Seen::All {
             self.mark_open_rounds(token, held);
         }
         let spares_siblings =

@@ -152,7 +152,7 @@ fn a_plain_write_wins_against_a_sibling_that_a_wrong_clock_dated_in_the_future()
     let mut replica = ready(7);
     let future = Write { hlc: Hlc::from_unix_ms(1 << 40), ..write("future", Expiry::Never) };
     let held = record(&replica.mint(Object::default(), future, 100)).object.clone();
-    let seen = Seen::Only(Dot { actor: Actor::new(NodeTag(8), 1), seq: 1 });
+    let seen = Seen::NOTHING;
     let minted = replica.mint(held, Write { seen, ..write("new", Expiry::Never) }, 100);
     let shown = record(&minted).object.visible();
     assert_eq!(shown.iter().map(|entry| &entry.payload).collect::<Vec<_>>(), ["new", "future"]);

@@ -4,13 +4,12 @@
 use bytes::Bytes;
 
 use crate::api::{Attempt, Cause, Expiry, Fault};
-use crate::bounds::Bound;
 use crate::causality::{
     Actor, CausalContext, Dot, Dots, Entry, Object, Overwrite, VersionVector, fill,
     fill_from_siblings, put, strip,
 };
 use crate::hash::Key;
-use crate::limits::{LOSER_AGE_MS_MAX, LOSER_BYTES_MAX, SIBLING_BYTES_MAX, SIBLINGS_MAX};
+use crate::limits::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use crate::marks::sometimes;
 use crate::planted::{Bug, ExtraBug, planted};
 use crate::shard::protocol::{BATCH_LOG_BUCKET, ReplicaItem, Stamp};
@@ -25,8 +24,6 @@ const PENDING_DOTS_MAX: usize = 8;
 pub(crate) enum Seen {
     /// Every version that the leader holds.
     All,
-    /// One sibling and no other.
-    Only(Dot),
     /// These siblings and no others.
     These(Dots),
     /// Every version that this version vector covers.
@@ -61,7 +58,7 @@ pub(crate) struct Write {
     pub keeps_value: bool,
     /// For a change of expiry that must not outlive a concurrent removal: the value's first dot.
     pub origin: Option<Dot>,
-    /// Whether losing siblings are kept regardless of their number and age.
+    /// Whether losing siblings are kept when the winner expires.
     pub keeps_losers: bool,
     /// The losers that expire with the value, unless they are kept.
     pub overwrite: Overwrite,
@@ -84,8 +81,6 @@ pub(crate) struct Minted {
     seen: Seen,
     /// Number of siblings after the write.
     pub siblings: usize,
-    /// Number of losing siblings dropped because they were too many or too old.
-    pub dropped: usize,
 }
 
 /// The data that a write produces.
@@ -111,7 +106,7 @@ impl Minted {
     /// The result of a write that has no context and returns no old value.
     pub(crate) fn plain(effect: WriteEffect, dot: Dot, existed: bool, siblings: usize) -> Self {
         let (previous, seen) = (None, Seen::All);
-        Self { effect, dot, is_repeated: false, existed, previous, seen, siblings, dropped: 0 }
+        Self { effect, dot, is_repeated: false, existed, previous, seen, siblings }
     }
 
     /// The context to return to the writer. It covers this write, and no sibling beside it.
@@ -257,7 +252,7 @@ impl Seen {
         match self {
             Self::Upto(known) => Some(known),
             Self::Context(context) => Some(&context.vector),
-            Self::All | Self::Only(_) | Self::These(_) => None,
+            Self::All | Self::These(_) => None,
         }
     }
 
@@ -289,25 +284,9 @@ impl Seen {
     pub(crate) fn replaces(&self, entry: &Entry) -> bool {
         match self {
             Self::All => true,
-            Self::Only(dot) => entry.dot == *dot,
             Self::These(dots) => dots.contains(&entry.dot),
             Self::Upto(known) => known.covers(entry.dot),
             Self::Context(context) => context.covers(entry),
-        }
-    }
-
-    /// A reader is shown one copy of a value that was retried or renewed, and replaces all of them.
-    fn include_copies(&mut self, held: &Object) {
-        let Self::Only(dot) = *self else { return };
-        let Some(shown) = held.entries.iter().find(|entry| entry.dot == dot) else { return };
-        let is_retried = held.ctx.marks(shown);
-        let is_copy = |entry: &&Entry| {
-            entry.dot != dot
-                && (entry.is_same_write(shown) || is_retried && entry.name() == shown.name())
-        };
-        let mut copies = held.entries.iter().filter(is_copy).map(|entry| entry.dot).peekable();
-        if is_retried || copies.peek().is_some() {
-            *self = Self::These(copies.chain([dot]).collect());
         }
     }
 
@@ -316,7 +295,7 @@ impl Seen {
         let known = match self {
             Self::Upto(known) => known,
             Self::Context(context) => &mut context.vector,
-            Self::All | Self::Only(_) | Self::These(_) => return VersionVector::new(),
+            Self::All | Self::These(_) => return VersionVector::new(),
         };
         let markers = known.retry_markers().collect();
         known.drop_retry_markers(|_| true);
@@ -371,7 +350,6 @@ impl Partition {
         let existed = shown.is_some() || write.deletes_named_siblings();
         let expiry_ms = write.expiry.at_leader(unix_ms, shown);
         write.overwrite(&held, expiry_ms);
-        write.seen.include_copies(&held);
         let Write { key, value, seen, hlc, rid, identity, keeps_losers, overwrite, .. } = write;
         // A write with a context never discards a value that it has not seen.
         let keeps_losers = keeps_losers || seen.vector().is_some();
@@ -393,27 +371,19 @@ impl Partition {
         let attempts = (entry.is_none() && !is_repeated)
             .then(|| held.delete_attempts(|entry| seen.replaces(entry), &of_token));
         let (held, known, mut gone) = take_seen(held, &seen);
-        let (held, dropped) = if keeps_losers {
-            (held, Vec::new())
-        } else {
-            without_losers(held, &known, entry.as_ref(), unix_ms)
-        };
-        let dropped_count = dropped.len();
         let effect = put(held, dot, &known, entry);
-        for dot in dropped.into_iter().chain(effect.gone).chain(attempts.into_iter().flatten()) {
+        for dot in effect.gone.into_iter().chain(attempts.into_iter().flatten()) {
             gone.push(dot);
         }
         gone.sort_unstable();
         let siblings = effect.object.visible_count();
         sometimes!("a write left three siblings or more", siblings >= 3);
-        sometimes!("a losing sibling was dropped at the limit", dropped_count > 0);
         sometimes!("the token of a stale reader was merged", by_token && siblings >= 2);
         let object = strip(effect.object, &self.clock);
         let (partition, dots, cause) = (self.id, Dots::from([dot]), Cause::Led);
         let record = Record { key, partition, object, dots, removed: gone, stamp, cause };
         let effect = WriteEffect::Change(Box::new(record));
-        let dropped = dropped_count;
-        Minted { effect, dot, is_repeated, existed, previous, seen, siblings, dropped }
+        Minted { effect, dot, is_repeated, existed, previous, seen, siblings }
     }
 
     /// Whether a current or recently settled retry marker shows that another attempt of this write
@@ -470,8 +440,8 @@ impl Partition {
         let seen = write.seen;
         // A replica that merges this object has seen the dot, or a write that supersedes it.
         let item = ReplicaItem { key: write.key, object: held, dots: vec![dot], stamp };
-        let (effect, dropped) = (WriteEffect::Nothing(Box::new(item), marked), 0);
-        Minted { effect, dot, is_repeated: true, existed, previous, seen, siblings, dropped }
+        let effect = WriteEffect::Nothing(Box::new(item), marked);
+        Minted { effect, dot, is_repeated: true, existed, previous, seen, siblings }
     }
 }
 
@@ -510,7 +480,7 @@ fn replaced(held: &Object, seen: &Seen, unix_ms: u64) -> Option<Bytes> {
 fn take_seen(mut held: Object, seen: &Seen) -> (Object, VersionVector, Dots) {
     match seen {
         Seen::Upto(known) => (held, known.clone(), Dots::new()),
-        Seen::All | Seen::Only(_) | Seen::These(_) | Seen::Context(_) => {
+        Seen::All | Seen::These(_) | Seen::Context(_) => {
             let replaced = |entry: &Entry| seen.replaces(entry);
             let gone = held.entries.iter().filter(|entry| replaced(entry)).map(|entry| entry.dot);
             let gone = gone.collect();
@@ -518,44 +488,4 @@ fn take_seen(mut held: Object, seen: &Seen) -> (Object, VersionVector, Dots) {
             (held, seen.vector().cloned().unwrap_or_default(), gone)
         }
     }
-}
-
-/// Drops the oldest losers that would stay after this write and are too many, too large, or too
-/// old; the newest is never too large. The context covers them (entries always lie inside it), so
-/// they do not come back.
-fn without_losers(
-    mut held: Object,
-    known: &VersionVector,
-    entry: Option<&Entry>,
-    unix_ms: u64,
-) -> (Object, Vec<Dot>) {
-    let mut staying: Vec<(Hlc, Dot, usize)> = held
-        .entries
-        .iter()
-        .filter(|sibling| !known.covers(sibling.dot) && !sibling.is_part())
-        .map(|sibling| (sibling.hlc, sibling.dot, sibling.payload.len()))
-        .collect();
-    if staying.is_empty() {
-        return (held, Vec::new());
-    }
-    staying.sort_unstable();
-    // Exempt the winner: the new value, or else the newest surviving sibling.
-    let newest = staying.last().map(|&(hlc, dot, _)| (hlc, dot));
-    if entry.is_none_or(|entry| newest.is_some_and(|newest| newest > entry.rank())) {
-        staying.pop();
-    }
-    let mut bytes: usize = staying.iter().map(|loser| loser.2).sum();
-    let mut count = staying.len();
-    let mut dropped = Vec::new();
-    for (hlc, dot, length) in staying {
-        let is_old = unix_ms.saturating_sub(hlc.unix_ms()) > LOSER_AGE_MS_MAX;
-        if count <= Bound::Losers.count() && (bytes <= LOSER_BYTES_MAX || count == 1) && !is_old {
-            break;
-        }
-        count -= 1;
-        bytes -= length;
-        dropped.push(dot);
-    }
-    held.entries.retain(|sibling| !dropped.contains(&sibling.dot));
-    (held, dropped)
 }

@@ -22,7 +22,7 @@ use crate::api::collection::{Kind, Pair, members};
 use crate::api::convergent::Edit;
 use crate::api::{
     Capability, Command, Condition, ConvergentWrite, Expiry, Fault, OnlyIf, Op, Request,
-    Transaction, Upload, WriteContext,
+    Transaction, Upload,
 };
 use crate::redis::{Arguments, Refusal, commands};
 use crate::shard::view::ShardView;
@@ -38,14 +38,11 @@ pub(crate) fn translate(view: &ShardView, request: &mut Request) -> Result<(), R
     if request.previous && matches!(request.op, Op::Put { .. } | Op::Delete { .. }) {
         return Err(needs_order("a write that returns the old value").into());
     }
-    if let Op::Put { context, expiry, .. } = &mut request.op {
-        // The version that a connection was shown stands for many entries.
-        if matches!(context, WriteContext::Shown(_)) {
-            *context = WriteContext::Known;
-        }
-        if *expiry == Expiry::Kept && !view.supports(Capability::ConvergentExpiry) {
-            *expiry = Expiry::Never;
-        }
+    if let Op::Put { expiry, .. } = &mut request.op
+        && *expiry == Expiry::Kept
+        && !view.supports(Capability::ConvergentExpiry)
+    {
+        *expiry = Expiry::Never;
     }
     let write = if let Op::Conditional(command) = &request.op {
         let has_parts = reads_members(command) || matches!(**command, Command::SetPart(_));

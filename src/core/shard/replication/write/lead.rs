@@ -51,7 +51,7 @@ pub(super) struct Admitted {
     pub(super) identity: Option<WriteIdentity>,
     /// The result of an earlier attempt, if this replica remembers one.
     pub(super) done: Option<Stamp>,
-    /// Whether concurrent values of its key are exempt from the cap on losing values.
+    /// Whether concurrent values of its key outlive the winner.
     pub(super) keeps_losers: bool,
 }
 
@@ -413,8 +413,7 @@ fn seen(
 ) -> Result<Seen, Fault> {
     match context {
         _ if planted(Bug::ContextIgnored) => Ok(Seen::All),
-        WriteContext::Known => Ok(Seen::All),
-        WriteContext::Shown(dot) => Ok(Seen::Only(*dot)),
+        WriteContext::Known | WriteContext::Shown(_) => Ok(Seen::All),
         WriteContext::Token(token) => {
             let known = decode(owned.id(), token)?;
             // Such a context would cover future writes, which would then be lost.

@@ -219,7 +219,6 @@ fn store_and_replicate(
             format!("{} the value that it replaced is no longer known", Subcode::ResultForgotten);
         return cx.fail(origin, Fault::OutcomeUnknown { request_id, detail });
     }
-    cx.counters.conflicts_dropped += u64::try_from(minted.dropped).unwrap_or(u64::MAX);
     let token = || {
         let owned = cx.partitions.owned(place.partition).expect("it minted this");
         minted.context(owned).encode(place.partition).into()

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use crate::causality::{Actor, ActorExt, Dot, Entry, Object};
 use crate::hash::{Key, PartitionId};
-use crate::limits::LOSERS_MAX;
 use crate::shard::protocol::ReplicaItem;
 use crate::shard::replica::Record;
 use crate::shard::{ACCEPTOR_BUCKET, AcceptedEntry};
@@ -87,11 +86,7 @@ impl Oracle {
             };
             let unseen: Vec<Dot> =
                 record.removed.iter().copied().filter(|dot| !is_harmless(dot)).collect();
-            let crowded = record.removed.len() + record.object.entries.len() > LOSERS_MAX;
-            assert!(
-                unseen.is_empty() || crowded,
-                "{dot} replaced {unseen:?}, which its writer had not seen"
-            );
+            assert!(unseen.is_empty(), "{dot} replaced {unseen:?}, which its writer had not seen");
         }
         let minted = Minted { key: record.key.clone(), value, past };
         let before = self.events.insert(event, minted);

@@ -15,12 +15,11 @@ use crate::shard::protocol::Ticket;
 use crate::shard::tests::LEVELS;
 use crate::time::Mono;
 
-/// A client's state for one key: its token, the events that the token covers, and the version read.
+/// A client's state for one key: its token, and the events that the token covers.
 #[derive(Clone, Debug, Default)]
 struct Known {
     token: Bytes,
     events: BTreeSet<Dot>,
-    shown: Option<Dot>,
 }
 
 /// A request that the client waits for.
@@ -80,7 +79,6 @@ fn learn(known: &mut Known, waiting: &Waiting, reply: &Reply, partition: Partiti
         Reply::Read(read) => {
             known.token = read.context.clone();
             known.events = read.siblings.iter().map(|entry| entry.dot).collect();
-            known.shown = read.siblings.first().map(|entry| entry.dot);
         }
         Reply::Written(written) => {
             let seen =
@@ -117,10 +115,6 @@ fn request(world: &mut World, known: &Known, key: &Key, operation: usize) -> Req
         4..6 => put(key, value, WriteContext::Known),
         6 => put(key, value, WriteContext::Token(Bytes::new())),
         7 => put(key, value, WriteContext::Token(known.token.clone())),
-        8 => match known.shown {
-            Some(dot) => put(key, value, WriteContext::Shown(dot)),
-            None => delete(key),
-        },
         _ => delete(key),
     };
     let level = LEVELS[world.random.random_range(0..LEVELS.len())];

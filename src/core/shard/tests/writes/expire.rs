@@ -394,14 +394,14 @@ fn full_nodes_delete_one_sibling_and_keep_the_other() {
     for (mut world, asked) in worlds() {
         let key = Key::plain("k");
         let blind = |value| put(&key, value, WriteContext::Token(Bytes::new()));
-        let first = changed(world.call(asked, blind("first"))).dot;
+        let first = changed(world.call(asked, blind("first"))).context;
         world.call(asked, blind("second"));
         settle(&mut world);
         for node in 0..world.nodes.len() {
             world.table(node, &key).full = true;
         }
         assert_eq!(world.call(asked, blind("third")), Reply::Fault(Fault::DiskFull));
-        let op = Op::Delete { key: key.clone(), context: WriteContext::Shown(first) };
+        let op = Op::Delete { key: key.clone(), context: WriteContext::Token(first) };
         changed(world.call(asked, Request { op, ..delete(&key) }));
         let left = siblings(world.call(asked, get(&key)));
         assert_eq!(left.iter().map(|entry| &entry.payload[..]).collect::<Vec<_>>(), [b"second"]);

@@ -60,15 +60,13 @@ fn a_write_that_waits_for_its_record_after_a_pre_read_keeps_its_timeout() {
 }
 
 #[test]
-fn a_write_with_a_ttl_supersedes_a_value_that_its_connection_was_not_shown() {
+fn a_write_with_a_ttl_supersedes_everything_unless_it_has_a_context() {
     let mut world = World::new(1, 1, 1, 1, 4, CALM);
     let key = Key::plain("k");
-    let shown =
-        WriteContext::Shown(written(world.call(0, put(&key, "old", WriteContext::Known))).dot);
-    world.call(0, put(&key, "other", WriteContext::Known));
-    world.call(0, expiring(&key, "kept", shown.clone(), Expiry::Kept));
-    assert_eq!(values(&mut world, &key), ["kept", "other"], "it never expires, so nothing returns");
-    world.call(0, expiring(&key, "new", shown, HOUR));
+    for value in ["old", "other"] {
+        world.call(0, put(&key, value, WriteContext::Token(Bytes::new())));
+    }
+    world.call(0, expiring(&key, "new", WriteContext::Known, HOUR));
     assert_eq!(values(&mut world, &key), ["new"]);
     world.call(0, expiring(&key, "blind", WriteContext::Token(Bytes::new()), HOUR));
     assert_eq!(values(&mut world, &key), ["blind", "new"], "a context discards nothing unseen");

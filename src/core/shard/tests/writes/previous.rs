@@ -51,11 +51,10 @@ fn a_write_returns_the_winner_of_the_siblings_that_it_replaced() {
     // From level 2 on, a write that returns the old value goes through the log.
     let mut world = World::new(1, 1, 1, 1, 4, CALM).at_level(1);
     let key = Key::plain("k");
-    for value in ["a", "b"] {
-        world.call(0, put(&key, value, WriteContext::Token(Bytes::new())));
-    }
-    let Reply::Read(read) = world.call(0, get(&key)) else { panic!("it is read") };
-    let loser = WriteContext::Shown(read.siblings[1].dot);
+    let blind = |value| put(&key, value, WriteContext::Token(Bytes::new()));
+    let Reply::Written(first) = world.call(0, blind("a")) else { panic!("it is written") };
+    world.call(0, blind("b"));
+    let loser = WriteContext::Token(first.context);
     let reply = world.call(0, showing(put(&key, "c", loser)));
     assert_eq!(replaced(&reply), Some(Bytes::from("a")), "the winner stays, the loser goes");
     let reply = world.call(0, showing(put(&key, "d", WriteContext::Token(Bytes::new()))));

@@ -1,7 +1,7 @@
 //! `SET` with a `type`, which stores a whole collection in the form in which `GET` shows it.
 
 use super::{Parser, not_supported};
-use crate::api::collection::{Kind, KindExt};
+use crate::api::collection::Kind;
 use crate::api::{Command, Condition, Fault};
 use crate::redis::whole;
 use crate::wire::check;
