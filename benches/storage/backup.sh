@@ -34,11 +34,11 @@ for keys in "${sizes[@]}"; do
         print "key,value"
         for (i = 0; i < keys; i++) printf "key:%09d,%0100d\n", i, i
     }' | "$PEERAGE" import - --addr "$addr" >/dev/null
-    measure create "$keys" "$PEERAGE" backup create "$work/backup" --addr "$addr"
+    measure create "$keys" "$PEERAGE" backup create "$work/backup" --replace --addr "$addr"
     measure verify "$keys" "$PEERAGE" backup verify "$work/backup"
     new_cluster
     measure restore "$keys" "$PEERAGE" backup restore "$work/backup" --addr "$addr"
-    found=$("$PEERAGE" backup create "$work/again" --addr "$addr" -o json |
+    found=$("$PEERAGE" backup create "$work/again" --replace --addr "$addr" -o json |
         python3 -c 'import json, sys; print(sum(row["keys"] for row in json.load(sys.stdin)))')
     [ "$found" = "$keys" ] || fail "$found keys were restored instead of $keys"
 done

@@ -10,8 +10,7 @@
 //! A pipe, a character device or an open descriptor such as `/dev/stdout` is written directly. A
 //! URL is refused.
 
-use std::fmt::Display;
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ pub(crate) const PUBLIC: u32 = 0o644;
 /// How much of a file [`Kind::matches`] sees.
 pub(crate) const START_BYTES: u64 = 64 * 1024;
 /// What is added to the name of a draft. No other program's file has this extension.
-pub(crate) const DRAFT_EXTENSION: &str = "peerage-part";
+const DRAFT_EXTENSION: &str = "peerage-part";
 
 /// How long a writer of a shared file waits for the lock, and how often it tries.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +38,7 @@ pub(crate) struct Draft {
     kind: Kind,
     replace: Replace,
     file: File,
-    /// The file that it will replace, with links resolved; `None` for a stream.
+    /// `None` for a stream, and after the rename.
     target: Option<PathBuf>,
 }
 
@@ -83,7 +82,7 @@ impl Draft {
         replace: Replace,
     ) -> Result<Self, Failure> {
         check(host, path, kind, replace)?;
-        let cannot = |error| cannot_create(path, error);
+        let cannot = |error| cannot_create(path, &error);
         let (file, target) = if host.files.is_stream(path) {
             (host.files.open(path, Access::Stream).map_err(cannot)?, None)
         } else {
@@ -97,6 +96,11 @@ impl Draft {
         &self.file
     }
 
+    /// The file that it will replace, with links resolved; `None` for a stream.
+    pub(crate) fn target(&self) -> Option<&Path> {
+        self.target.as_deref()
+    }
+
     /// Whether the bytes go straight to their reader, so that none can be taken back.
     pub(crate) fn is_stream(&self) -> bool {
         self.target.is_none()
@@ -107,7 +111,7 @@ impl Draft {
         let Some(target) = &self.target else { return Ok(None) };
         match self.host.files.open(target, Access::Read) {
             Ok(file) => Ok(Some(file)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => {
                 Err(Failure::Usage(format!("cannot read {}: {error}", self.path.display())))
             }
@@ -126,16 +130,9 @@ impl Draft {
         self.commit_as(&target)
     }
 
-    /// Like [`Self::commit`], but leaves the former file, and adds an extension to the name.
-    /// Returns the name that was written.
-    pub(crate) fn commit_beside(self, extension: &str) -> Result<PathBuf, Failure> {
-        let Some(target) = &self.target else { return Ok(self.path.clone()) };
-        let name = target.with_added_extension(extension);
-        self.commit_as(&name).map(|()| name)
-    }
-
-    fn commit_as(mut self, name: &Path) -> Result<(), Failure> {
-        let draft = draft_of(self.target.as_ref().expect("a stream has no name to commit"));
+    /// Like [`Self::commit`], but under another name in the same folder. The former file stays.
+    pub(crate) fn commit_as(mut self, name: &Path) -> Result<(), Failure> {
+        let Some(draft) = self.target.as_deref().map(draft_of) else { return Ok(()) };
         self.prepare(name)?;
         // Another program may have put a file there meanwhile.
         check(&self.host, name, &self.kind, self.replace)?;
@@ -191,14 +188,14 @@ pub(crate) fn check(
     let bytes = match host.files.kind(path) {
         _ if host.files.is_stream(path) => return Ok(()),
         None if !is_folder_name => return Ok(()),
-        None | Some(FileKind::Folder) => return Err(cannot_create(path, "it names a directory")),
-        Some(FileKind::Special) => return Err(cannot_create(path, "it is a disk or a socket")),
+        None | Some(FileKind::Folder) => return Err(refusal(path, "it names a directory")),
+        Some(FileKind::Special) => return Err(refusal(path, "it is a disk or a socket")),
         Some(FileKind::Regular { bytes }) => bytes,
     };
     let name = path.display();
     let remedy = match replace {
         Replace::Anything => return Ok(()),
-        Replace::Nothing => return Err(cannot_create(path, "it exists already")),
+        Replace::Nothing => return Err(refusal(path, "it exists already")),
         Replace::OwnKind => "add --replace",
         Replace::OwnKindOnly => "delete the file",
     };
@@ -233,7 +230,13 @@ pub(crate) fn refuse_url(path: &Path) -> Result<(), Failure> {
 /// Creates a private folder and its missing parents, durably.
 pub(crate) fn create_folder(host: &Host, path: &Path) -> Result<(), Failure> {
     refuse_url(path)?;
-    host.files.create_folder(path).map_err(|error| cannot_create(path, error))
+    host.files.create_folder(path, 0o700).map_err(|error| cannot_create(path, &error))
+}
+
+/// The same for a folder of [`PUBLIC`] files.
+pub(crate) fn create_public_folder(host: &Host, path: &Path) -> Result<(), Failure> {
+    refuse_url(path)?;
+    host.files.create_folder(path, 0o755).map_err(|error| cannot_create(path, &error))
 }
 
 /// The folder of `path` if that is a file, or else the one for temporary files.
@@ -252,7 +255,7 @@ fn lock(host: &Host, draft: &Path, kind: &Kind) -> io::Result<File> {
     let began = host.clock.now();
     loop {
         match host.files.open(draft, Access::Draft { mode: kind.mode }) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             opened => return opened,
         }
         if !kind.is_shared || host.clock.since(began) >= LOCK_TIMEOUT {
@@ -262,6 +265,23 @@ fn lock(host: &Host, draft: &Path, kind: &Kind) -> io::Result<File> {
     }
 }
 
-fn cannot_create(path: &Path, why: impl Display) -> Failure {
+fn refusal(path: &Path, why: &str) -> Failure {
     Failure::Usage(format!("cannot create {}: {why}", path.display()))
+}
+
+/// A wrong path is a mistake in the command. Other errors, such as a full disk, may pass.
+pub(crate) fn cannot_create(path: &Path, error: &io::Error) -> Failure {
+    let is_wrong_path = matches!(
+        error.kind(),
+        ErrorKind::NotFound
+            | ErrorKind::PermissionDenied
+            | ErrorKind::AlreadyExists
+            | ErrorKind::NotADirectory
+            | ErrorKind::IsADirectory
+            | ErrorKind::ReadOnlyFilesystem
+            | ErrorKind::InvalidFilename
+            | ErrorKind::InvalidInput
+    );
+    let text = format!("cannot create {}: {error}", path.display());
+    if is_wrong_path { Failure::Usage(text) } else { Failure::Failed(text) }
 }

@@ -194,7 +194,7 @@ fn a_backup_and_an_export_of_a_busy_queue_hold_each_job_once() {
     // Jobs pass through small lists that come and go.
     let moves =
         |round: usize| format!("RPOPLPUSH {{q}} {{q}}{}|RPOPLPUSH {{q}}{round} {{q}}", round + 5);
-    run_during(&node, &["backup", "create", path], moves);
+    run_during(&node, &["backup", "create", path, "--replace"], moves);
     change(&mut client, "FLUSHALL");
     expect_exit(0, &run(&node, &["backup", "restore", path, "--yes"]));
     assert!(has_each_once(&String::from_utf8(run(&node, &["export", "-"]).stdout).unwrap()));
@@ -254,8 +254,21 @@ fn damaged_collections_are_reported_left_out_of_a_backup_and_salvaged() {
             let output = run(&node, &[&["backup", "create", backup], flags].concat());
             has(&expect_exit(1, &output), "lacks 4 damaged collections");
             let listed = cli(&["backup", "verify", &format!("{backup}.incomplete"), "-o", "csv"]);
-            has(&expect_exit(0, &listed), "default,2,");
+            has(&expect_exit(1, &listed), "default,2,");
             assert_eq!(fs::read(backup).unwrap(), complete);
+        }
+        // What a backup lacks does not depend on its name.
+        fs::rename(format!("{backup}.incomplete"), backup).unwrap();
+        let points = folder.path().join("points");
+        let points = points.to_str().unwrap();
+        expect_exit(1, &run(&node, &["backup", "follow", points, "--once"]));
+        for path in [backup, points] {
+            has(&expect_exit(1, &cli(&["backup", "verify", path])), "lacks 4 damaged collections");
+            change(&mut node.resp(), "RENAME plain extra");
+            let restore = ["backup", "restore", path, "--delete-extra", "--yes"];
+            has(&expect_exit(1, &run(&node, &restore)), "lacks 4 damaged collections");
+            assert_eq!(node.resp().say("EXISTS h s l z x plain extra").int(), 6);
+            expect_exit(0, &run(&node, &[&restore[..], &["--prefix", "plain"]].concat()));
         }
         has(&expect_exit(1, &run(&node, &["salvage", "h", "plain"])), "nothing was applied");
         has(&expect_exit(1, &run(&node, &["salvage", "plain", "new"])), "nothing was applied");
@@ -274,4 +287,26 @@ fn damaged_collections_are_reported_left_out_of_a_backup_and_salvaged() {
         assert_eq!(contents(&node, "XRANGE y - +"), contents(&node, "XRANGE x - +"));
         expect_exit(0, &run(&node, &["verify"]));
     }
+}
+
+#[test]
+fn a_backup_that_lacks_the_siblings_of_a_large_collection_fails_and_so_does_its_restore() {
+    let (node, folder) = (node(), folder());
+    let paths = ["backup", "backup.incomplete", "points"].map(|name| folder.path().join(name));
+    let [backup, incomplete, points] = paths.each_ref().map(|path| path.to_str().unwrap());
+    fill(&node);
+    let concurrent = json!({"cmd": "SET", "key": "h", "value": "v", "context": ""});
+    assert_eq!(node.json().call(&concurrent)["ok"], true);
+    for words in [
+        &["create", backup][..],
+        &["follow", points, "--once"],
+        &["verify", incomplete],
+        &["verify", points],
+        &["restore", incomplete, "--dry-run"],
+        &["restore", points, "--yes"],
+    ] {
+        let said = expect_exit(1, &run(&node, &[&["backup"], words].concat()));
+        has(&said, "lacks some siblings of 1 key");
+    }
+    expect_exit(0, &run(&node, &["backup", "create", backup]));
 }

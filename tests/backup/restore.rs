@@ -230,7 +230,7 @@ fn a_corrupt_or_unfitting_backup_is_refused_before_anything_is_written() {
 #[test]
 fn an_interrupted_backup_leaves_the_last_one_and_an_interrupted_restore_is_repeated() {
     let folder = folder();
-    let (file, part) = (folder.path().join("backup"), folder.path().join("backup.part"));
+    let (file, part) = (folder.path().join("backup"), folder.path().join("backup.peerage-part"));
     let path = file.to_str().unwrap();
     let (source, target) = (cluster(1, &[]).remove(0), cluster(1, &[]).remove(0));
     let reads = fill(&source);
@@ -312,4 +312,40 @@ fn a_backup_warns_that_it_is_not_limited_to_a_named_bucket() {
     let file = folder.path().join("backup");
     let create = ["backup", "create", file.to_str().unwrap(), "--bucket", "db1"];
     has(&expect_exit(0, &run(&nodes[0], &create)), "every bucket, not only db1");
+}
+
+#[test]
+fn the_backup_of_another_cluster_is_replaced_only_when_asked() {
+    let (lost, empty, folder) = (cluster(1, &[]), cluster(1, &[]), folder());
+    let file = folder.path().join("backup");
+    let create = ["backup", "create", file.to_str().unwrap()];
+    lost[0].resp().say("SET k v");
+    expect_exit(0, &run(&lost[0], &create));
+    let whole = fs::read(&file).unwrap();
+    // Nothing tells the cluster of a file whose header is damaged.
+    for (bytes, cause) in [(&whole[..], "holds a backup of cluster"), (&whole[..30], "may belong")]
+    {
+        fs::write(&file, bytes).unwrap();
+        has(&expect_exit(2, &run(&empty[0], &create)), cause);
+        assert_eq!(fs::read(&file).unwrap(), bytes);
+    }
+    expect_exit(0, &run(&empty[0], &[&create[..], &["--replace"]].concat()));
+    expect_exit(0, &run(&empty[0], &create));
+}
+
+#[test]
+fn variables_for_other_commands_neither_narrow_a_restore_nor_weaken_a_backup() {
+    let (nodes, folder) = (cluster(1, &[]), folder());
+    let backup = |words: &[&str]| {
+        let mut command = Command::new(binary());
+        command.arg("backup").args(words).arg(folder.path().join("backup"));
+        command.envs([("PEERAGE_BUCKET", "db1"), ("PEERAGE_LEVEL", "one")]);
+        command.args(["--addr", &nodes[0].addr()]).output().unwrap()
+    };
+    nodes[0].resp().say("SET k v");
+    assert!(!expect_exit(0, &backup(&["create"])).contains("different moments"));
+    nodes[0].resp().say("DEL k");
+    has(&expect_exit(2, &backup(&["restore", "--yes"])), "PEERAGE_BUCKET is set");
+    expect_exit(0, &backup(&["restore", "--yes", "--bucket", "default"]));
+    assert_eq!(nodes[0].resp().say("GET k").bytes(), b"v");
 }

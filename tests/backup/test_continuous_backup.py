@@ -167,7 +167,10 @@ class ContinuousBackup(Case):
                 self.assertIn(path.name, cli("backup", "verify", self.directory, code=1))
             path.unlink()
             if path == files[-1]:
-                self.assertIn(files[-2].name, cli("backup", "verify", self.directory))
+                for action in (["verify"], ["list"], ["restore", "--dry-run"]):
+                    words = ("backup", *action, self.directory)
+                    self.assertIn("lacks 1 later point", self.source.cli(*words, code=1))
+                    self.assertIn(files[-2].name, self.source.cli(*words, "--allow-partial"))
             else:
                 said = cli("backup", "verify", self.directory, code=1)
                 self.assertIn(f"{path.name[:10]}-* is missing", said)

@@ -155,3 +155,10 @@ fn a_rehearsal_meets_its_expectations() {
     let output = cli(&["sim", "run", path]);
     assert!(output.status.success(), "{output:?}");
 }
+
+#[test]
+fn a_restore_does_not_bring_back_the_former_default_level() {
+    let buckets = call(&restore_backup(RELEASE, "backup"), &json!({"cmd": "BUCKETS"}));
+    let default = buckets["buckets"].as_array().unwrap().iter().find(|it| it["name"] == "default");
+    assert_eq!(default.unwrap()["level"], "strict");
+}

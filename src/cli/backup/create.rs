@@ -9,14 +9,14 @@ use super::verify::show;
 use crate::cli::client::{ClientFlags, ReadFlags};
 use crate::cli::failure::Failure;
 use crate::cli::file_name::{Content, warn_if_misleading};
-use crate::cli::output::text::counted;
 use crate::cli::settings::home;
 use crate::tools::backup::create::Backup;
+use crate::tools::backup::omission;
 
 /// Arguments of `backup create`.
 #[derive(Args, Debug)]
 #[command(mut_arg("level", |it| {
-    it.help("Read consistency level [default: quorum, or each with sites]")
+    it.env(None).help("Read consistency level [default: strict, or each with sites]")
 }))]
 #[command(mut_arg("bucket", |it| it.hide(true)))]
 pub(super) struct Create {
@@ -26,6 +26,9 @@ pub(super) struct Create {
     /// Copy each key as it is when it is reached, which takes no memory on the nodes
     #[arg(long)]
     no_snapshot: bool,
+    /// Replace the file even if it is not a backup of this cluster
+    #[arg(long)]
+    replace: bool,
     #[command(flatten)]
     level: ReadFlags,
     #[command(flatten)]
@@ -40,18 +43,18 @@ impl Create {
             return Err(Failure::Usage(String::from(text)));
         }
         let mut client = super::client_for_all_buckets(&self.client)?;
-        let backup = Backup { level: self.level.level(), no_snapshot: self.no_snapshot };
+        let backup = Backup {
+            level: self.level.level(),
+            no_snapshot: self.no_snapshot,
+            replaces: self.replace,
+        };
         let written = if is_stdout {
             backup.write_stream(&mut client, io::stdout().lock())?
         } else {
             backup.write_file(&mut client, &self.path)?
         };
         warn_if_misleading("backup", &self.path, Content::Backup);
-        self.client.output.map_or(Ok(()), |format| show(&written.contents, format))?;
-        if written.damaged == 0 {
-            return Ok(());
-        }
-        let left_out = counted(written.damaged, "damaged collection");
-        Err(Failure::Damaged(format!("the backup lacks {left_out}, but has all other keys")))
+        let shown = self.client.output.map_or(Ok(()), |format| show(&written.contents, format));
+        omission::require_none(&written.contents.omitted).and(shown)
     }
 }

@@ -7,7 +7,6 @@ use clap::Args;
 
 use crate::cli::client::ClientFlags;
 use crate::cli::failure::Failure;
-use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Printer};
 use crate::cli::settings::home;
 use crate::tools::backup::follow::{Added, ContinuousBackup};
@@ -52,12 +51,15 @@ impl Follow {
             metrics_file: self.metrics_file.as_deref(),
         };
         let mut printer = self.client.output.map(|it| Printer::new(it, COLUMNS, io::stdout()));
-        let damaged = backup.run(&mut client, &mut |added| {
-            printer.as_mut().map_or(Ok(()), |it| it.row(&row(added))).map_err(Failure::output)
-        })?;
-        printer.map(Printer::end).transpose().map_err(Failure::output)?;
-        let text = format!("the backup lacks {}", counted(damaged, "damaged collection"));
-        if damaged == 0 { Ok(()) } else { Err(Failure::Damaged(text)) }
+        // A closed output must not end the backup, least of all as a success.
+        let unwritten = |error| Failure::Failed(format!("cannot write the output: {error}"));
+        let outcome = backup.run(&mut client, &mut |added| {
+            printer.as_mut().map_or(Ok(()), |it| it.row(&row(added))).map_err(unwritten)
+        });
+        if matches!(outcome, Ok(()) | Err(Failure::Damaged(_))) {
+            printer.map(Printer::end).transpose().map_err(unwritten)?;
+        }
+        outcome
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::HumanBytes;
 
+use super::PartialFlag;
 use crate::cli::failure::Failure;
 use crate::cli::host;
 use crate::cli::output::{Cell, Format, Printer};
@@ -19,11 +20,14 @@ const COLUMNS: &[&str] = &["time_ms", "kind", "bytes", "restorable", "file"];
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 `restore --at` takes each time as it is shown. A point is restorable if all files that it builds on
-are present; otherwise the exit code is 1. Only `verify` checks the contents of the files.")]
+are present. The exit code is 1 if one is not, or if the newest points are missing. Only `verify`
+checks the contents of the files.")]
 pub(super) struct List {
     /// Directory of a continuous backup
     #[arg(value_parser = home::parser())]
     directory: PathBuf,
+    #[command(flatten)]
+    partial: PartialFlag,
     /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
     output: Option<Format>,
@@ -34,10 +38,22 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let points = list(&host::system(), &self.directory)?;
+        let host = &host::system();
+        let (points, listing) = list(host, &self.directory)?;
+        let shown = self.show(&points);
+        match points.iter().filter(|listed| !listed.has_chain).count() {
+            0 => listing.check_end(host, self.partial.allow_partial).and(shown),
+            count => Err(Failure::Failed(format!(
+                "{} cannot be restored, because an earlier file is missing",
+                counted(count, "point")
+            ))),
+        }
+    }
+
+    fn show(&self, points: &[Listed]) -> Result<(), Failure> {
         let format = self.output.unwrap_or_else(Format::default_for_stdout);
         let mut printer = Printer::new(format, COLUMNS, io::stdout().lock());
-        for &Listed { point, bytes, has_chain } in &points {
+        for &Listed { point, bytes, has_chain } in points {
             let row = [
                 Cell::Time(point.time_ms),
                 Cell::Text(point.kind().into()),
@@ -51,12 +67,6 @@ impl List {
         let size = HumanBytes(points.iter().map(|listed| listed.bytes).sum());
         let count = counted(points.len(), "restore point");
         eprintln!("list: {count}, {size}; only `peerage backup verify` checks their contents");
-        match points.iter().filter(|listed| !listed.has_chain).count() {
-            0 => Ok(()),
-            count => Err(Failure::Failed(format!(
-                "{} cannot be restored, because an earlier file is missing",
-                counted(count, "point")
-            ))),
-        }
+        Ok(())
     }
 }

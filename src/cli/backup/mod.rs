@@ -29,7 +29,8 @@ Examples:
   peerage backup restore monday.backup --yes
   peerage backup restore backups --at 14:05 --bucket db1 --delete-extra
 
-Exit codes: 1 the backup is damaged, or the command did not finish and can be repeated.")]
+Exit codes: 1 the backup is damaged or lacks something, or the command did not finish and can be
+repeated. PEERAGE_LEVEL does not apply to backups.")]
 pub(crate) struct BackupCommand {
     #[command(subcommand)]
     action: Action,
@@ -37,7 +38,7 @@ pub(crate) struct BackupCommand {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Write a backup; an existing file is replaced only when the new one is complete
+    /// Write a backup; an earlier one of the cluster is replaced only when the new one is complete
     Create(create::Create),
     /// Keep a directory current, so that a restore can go back to any recent time
     Follow(follow::Follow),
@@ -47,6 +48,14 @@ enum Action {
     Verify(verify::Verify),
     /// Verify a backup, show a plan, then write all of its keys or a part of them
     Restore(restore::Restore),
+}
+
+/// The flag of the commands that read the directory of a continuous backup.
+#[derive(Args, Debug)]
+struct PartialFlag {
+    /// Accept a directory that lacks its newest restore points, as a copy of a running backup may
+    #[arg(long)]
+    allow_partial: bool,
 }
 
 impl BackupCommand {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use peerage_core::api::{FUNCTIONS_BUCKET, is_bucket_name};
 
-use super::time;
+use super::{PartialFlag, time};
 use crate::cli::admin::cluster::confirm;
 use crate::cli::client::{ClientFlags, WriteFlags};
 use crate::cli::data::argument;
@@ -21,9 +21,11 @@ use crate::tools::restore::{self, Counts, Selection};
 /// Arguments of `backup restore`.
 #[derive(Args, Debug)]
 #[command(mut_arg("level", |it| {
-    it.help("Write consistency level [default: quorum, or each with sites]")
+    it.env(None).help("Write consistency level [default: strict, or each with sites]")
 }))]
-#[command(mut_arg("bucket", |it| it.help("Restore only this bucket, such as db1 [default: all]")))]
+#[command(mut_arg("bucket", |it| {
+    it.env(None).help("Restore only this bucket, such as db1 [default: all]")
+}))]
 pub(super) struct Restore {
     /// Backup file, or the directory of a continuous backup
     #[arg(value_parser = home::parser())]
@@ -35,6 +37,8 @@ pub(super) struct Restore {
     at: Option<String>,
     #[command(flatten)]
     selection: SelectionFlags,
+    #[command(flatten)]
+    partial: PartialFlag,
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -74,7 +78,8 @@ impl Restore {
             path: &self.path,
             has_time: self.at.is_some(),
             moment: &|now_ms| self.moment(now_ms),
-            selection: self.selection.check(self.client.bucket.clone())?,
+            allows_partial: self.partial.allow_partial,
+            selection: self.selection.check(self.bucket()?)?,
             level: self.level.level(),
             nodes: self.client.addr.len(),
             connections: self.connections,
@@ -84,13 +89,30 @@ impl Restore {
         if let Some(warning) = self.selection.into.as_deref().and_then(mistaken_database) {
             eprintln!("restore: warning: {warning}");
         }
+        let complete = prepared.require_complete();
         if self.dry_run {
             eprintln!("restore: this was a dry run; nothing was written");
-            return self.show(prepared.expected_counts());
+            return complete.and(self.show(prepared.expected_counts()));
         } else if prepared.has_warnings() && !self.yes {
             confirm()?;
         }
-        self.show(restore.run(client, prepared)?)
+        let shown = self.show(restore.run(client, prepared)?);
+        complete.map_err(|why| Failure::Damaged(format!("all else was restored, but {why}")))?;
+        shown
+    }
+
+    /// `PEERAGE_BUCKET` may be meant for other commands. Following it could leave buckets out, and
+    /// ignoring it could overwrite them.
+    fn bucket(&self) -> Result<Option<String>, Failure> {
+        match std::env::var("PEERAGE_BUCKET") {
+            Ok(name) if self.client.bucket.is_none() && !name.is_empty() => {
+                Err(Failure::Usage(format!(
+                    "PEERAGE_BUCKET is set; add --bucket {name} to restore only that bucket, or \
+                     unset the variable to restore all. Nothing was written."
+                )))
+            }
+            Ok(_) | Err(_) => Ok(self.client.bucket.clone()),
+        }
     }
 
     fn moment(&self, now_ms: u64) -> Result<Moment, Failure> {

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::PartialFlag;
 use crate::cli::failure::Failure;
 use crate::cli::host;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::cli::settings::home;
-use crate::tools::backup;
 use crate::tools::backup::verify::Contents;
+use crate::tools::backup::{self, omission};
 
 /// Arguments of `backup verify`.
 #[derive(Args, Debug)]
@@ -18,6 +19,8 @@ pub(super) struct Verify {
     /// Backup file or directory to check; - reads stdin
     #[arg(value_parser = home::parser())]
     path: PathBuf,
+    #[command(flatten)]
+    partial: PartialFlag,
     /// Output format [default: table on a terminal, jsonl elsewhere]
     #[arg(long, short, value_name = "FORMAT", env = "PEERAGE_OUTPUT", hide_env_values = true)]
     output: Option<Format>,
@@ -28,9 +31,11 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let contents = backup::check(&host::system(), &self.path)?;
-        eprintln!("verify: {} is intact: {}", self.path.display(), contents.summary());
-        show(&contents, self.output.unwrap_or_else(Format::default_for_stdout))
+        let contents = backup::check(&host::system(), &self.path, self.partial.allow_partial)?;
+        let complete = omission::require_none(&contents.omitted);
+        let verdict = if complete.is_ok() { "intact" } else { "readable, but incomplete" };
+        eprintln!("verify: {} is {verdict}: {}", self.path.display(), contents.summary());
+        complete.and(show(&contents, self.output.unwrap_or_else(Format::default_for_stdout)))
     }
 }
 

@@ -81,10 +81,10 @@ impl Files for SystemFiles {
         Ok(names)
     }
 
-    fn create_folder(&self, folder: &Path) -> io::Result<()> {
+    fn create_folder(&self, folder: &Path, mode: u32) -> io::Result<()> {
         let folder = std::path::absolute(folder)?;
         let missing = folder.ancestors().take_while(|it| !it.exists()).count();
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+        DirBuilder::new().recursive(true).mode(mode).create(&folder)?;
         folder.ancestors().skip(1).take(missing).try_for_each(|parent| self.sync_folder(parent))
     }
 

@@ -10,7 +10,7 @@
 //! A range is read up to 16 times. Its keys wait in a temporary file beside the backup, or for a
 //! pipe in `TMPDIR`. Each bucket in use takes one scan of all records, so the time grows with keys
 //! times buckets. If a key has siblings and one of them is a large collection, the backup may hold
-//! only the value that a read shows, and warns of that.
+//! only the value that a read shows, and records that as an omission.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -32,7 +32,6 @@ use crate::tools::failure::Failure;
 use crate::tools::host::Progress;
 use crate::tools::pages::{self, FullPage, Large, Stored};
 use crate::tools::parts::{self, Buffer, Download, Part};
-use crate::tools::text;
 
 /// About the keys of a range, unless one partition has more.
 const RANGE_KEYS: u64 = 30_000;
@@ -81,11 +80,8 @@ impl<W: Write> Copier<'_, W> {
             let (page, mut large) = (self.scan(&bucket.name, cursor)?, BTreeSet::new());
             self.progress.advance(page.records.len() as u64, page.records.len() as u64);
             next = page.next;
-            self.output.write(
-                bucket,
-                Part::ONLY,
-                &whole_records(page, &mut large, self.progress),
-            )?;
+            let records = whole_records(page, &bucket.name, &mut large, &mut self.without_siblings);
+            self.output.write(bucket, Part::ONLY, &records)?;
             for key in large {
                 let address = |call: Call| call.text("bucket", &bucket.name);
                 let found = parts::download_live(self.client, &key, &address);
@@ -222,10 +218,8 @@ impl<W: Write> Copier<'_, W> {
             next = page.next.filter(is_within);
             page.retain(|it| snapshots.has(bucket.partition_of(&it.key)));
             held.count(page.records.len() as u64, progress);
-            held.pieces.push(
-                (index, Piece::Scanned),
-                &keys::encode(&whole_records(page, &mut large, progress)),
-            )?;
+            let records = whole_records(page, bucket.name, &mut large, &mut self.without_siblings);
+            held.pieces.push((index, Piece::Scanned), &keys::encode(&records))?;
             snapshots.renew(self.client)?;
         }
         snapshots.changes(self.client, bucket, |page, absent| {
@@ -233,10 +227,8 @@ impl<W: Write> Copier<'_, W> {
                 large.remove(&key);
                 changed.insert(key);
             }
-            held.pieces.push(
-                (index, Piece::Corrected),
-                &keys::encode(&whole_records(page, &mut large, progress)),
-            )
+            let records = whole_records(page, bucket.name, &mut large, &mut self.without_siblings);
+            held.pieces.push((index, Piece::Corrected), &keys::encode(&records))
         })?;
         for key in large {
             snapshots.renew(self.client)?;
@@ -293,12 +285,6 @@ impl<W: Write> Copier<'_, W> {
             self.client,
             &self.level.apply(scan).text("bucket", bucket),
         )?)?;
-        for (&index, &large) in &page.large {
-            let Stored { key, siblings, .. } = &page.records[index];
-            if large == Large::Sibling || !siblings.is_empty() {
-                self.without_siblings.insert((bucket.into(), key.clone()));
-            }
-        }
         if page.is_full { Ok(page) } else { Err(status::too_old()) }
     }
 
@@ -325,16 +311,15 @@ impl Held {
 /// The records of a page that have their values. The keys of the others are added to `large`.
 fn whole_records(
     page: FullPage,
+    bucket: &str,
     large: &mut BTreeSet<Vec<u8>>,
-    progress: &Progress,
+    without_siblings: &mut BTreeSet<(String, Vec<u8>)>,
 ) -> Vec<Stored> {
     let mut whole = Vec::new();
     for (index, record) in page.records.into_iter().enumerate() {
         let left_out = page.large.get(&index);
         if left_out.is_some_and(|&it| it == Large::Sibling || !record.siblings.is_empty()) {
-            let key = text::printable_cut(&record.key, 60);
-            let why = "has a large collection among its siblings, so some are left out";
-            progress.note(&format!("backup: warning: {key} {why}"));
+            without_siblings.insert((bucket.into(), record.key.clone()));
         }
         if matches!(left_out, Some(Large::Shown(_))) {
             large.insert(record.key);

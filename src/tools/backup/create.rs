@@ -1,26 +1,61 @@
 //! Scans every bucket into a file, which replaces the former one only when it is complete.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use super::file::has_signature;
 use super::job::{Job, Written, overtaken};
-use super::output::cannot_write;
+use super::status;
+use super::verify::{self, Reader};
 use crate::tools::client::{Client, ReadLevel};
 use crate::tools::failure::Failure;
-use crate::tools::host::{Access, File, Host};
+use crate::tools::host::{FileKind, Host};
+use crate::tools::output_file::{Draft, Kind, PRIVATE, Replace, scratch_folder};
+use crate::tools::text::utc;
+
+const BACKUP: Kind =
+    Kind { name: "a backup", matches: has_signature, mode: PRIVATE, is_shared: false };
 
 /// How a backup reads the cluster.
+#[derive(Default)]
 pub(crate) struct Backup {
     pub(crate) level: ReadLevel,
     /// Whether each key is copied as it is when it is reached.
     pub(crate) no_snapshot: bool,
+    /// Whether it may replace a file that is not a backup of the same cluster.
+    pub(crate) replaces: bool,
 }
 
 impl Backup {
     pub(crate) fn write_file(&self, client: &mut Client, path: &Path) -> Result<Written, Failure> {
-        let host = client.host.clone();
-        let job = self.job(scratch_folder(&host, path));
-        replace(&host, path, |file| job.write_file(client, file))
+        let host = &client.host.clone();
+        let draft = Draft::begin(host, path, &BACKUP, Replace::from_flag(self.replaces))?;
+        let Some(target) = draft.target().map(Path::to_owned) else {
+            return self.write_stream(client, draft.file());
+        };
+        let unchanged = |why: Failure| {
+            let why = why.to_string();
+            let why = why.trim_end_matches('.');
+            Failure::Failed(format!("{why}. {} was not changed.", path.display()))
+        };
+        if self.protects(host, path) {
+            require_cluster(host, path, &status::read(client).map_err(unchanged)?.cluster)?;
+        }
+        let job = self.job(scratch_folder(host, path));
+        let written = job.write_file(client, draft.file()).map_err(unchanged)?;
+        // A backup that lacks keys gets another name, as the former one may have them.
+        let is_complete = written.contents.omitted.is_empty();
+        let name = if is_complete { target } else { target.with_added_extension("incomplete") };
+        // The job may have chosen another node than the first check did.
+        if self.protects(host, &name) {
+            require_cluster(host, &name, &written.contents.header.cluster)?;
+        }
+        draft.commit_as(&name)?;
+        if !is_complete {
+            let (name, path) = (name.display(), path.display());
+            host.note(&format!("backup: wrote {name}; {path} was not changed"));
+        }
+        Ok(written)
     }
 
     /// Unlike a file, a stream cannot start again if the first attempt is overtaken.
@@ -30,6 +65,11 @@ impl Backup {
         out: impl Write,
     ) -> Result<Written, Failure> {
         self.job(client.host.files.temporary_folder()).write(client, out)?.ok_or_else(overtaken)
+    }
+
+    /// Whether `path` has contents that only a backup of the same cluster may replace.
+    fn protects(&self, host: &Host, path: &Path) -> bool {
+        !self.replaces && matches!(host.files.kind(path), Some(FileKind::Regular { bytes: 1.. }))
     }
 
     fn job(&self, folder: PathBuf) -> Job<'static> {
@@ -44,56 +84,20 @@ impl Backup {
     }
 }
 
-/// The folder of `path` if that is a file, or else the one for temporary files.
-pub(crate) fn scratch_folder(host: &Host, path: &Path) -> PathBuf {
-    let is_stream =
-        path == Path::new("-") || host.files.kind(path).is_some_and(|kind| !kind.is_regular());
-    let file = host.files.resolve(path).ok().filter(|_| !is_stream);
-    file.and_then(|it| it.parent().map(PathBuf::from))
-        .unwrap_or_else(|| host.files.temporary_folder())
-}
-
-/// Lets `write` fill `PATH.part`, and renames that to `path` once it is durable. A pipe or a device
-/// is written directly. A backup that lacks keys gets another name, as the old one may have them.
-pub(crate) fn replace(
-    host: &Host,
-    path: &Path,
-    write: impl FnOnce(&File) -> Result<Written, Failure>,
-) -> Result<Written, Failure> {
-    let cannot = |error| Failure::Usage(format!("cannot create {}: {error}", path.display()));
-    if host.files.kind(path).is_some_and(|kind| !kind.is_regular()) {
-        return write(&host.files.open(path, Access::Write).map_err(cannot)?);
-    }
-    let target = host.files.resolve(path).map_err(cannot)?;
-    let part = target.with_added_extension("part");
-    let file = host.files.open(&part, Access::Draft { mode: 0o600 }).map_err(|error| {
-        let is_busy = error.kind() == io::ErrorKind::WouldBlock;
-        cannot(if is_busy { io::Error::other("another backup is writing it") } else { error })
-    })?;
-    let written = write(&file).and_then(|done| {
-        let name =
-            if done.damaged > 0 { &target.with_added_extension("incomplete") } else { &target };
-        file.sync().and_then(|()| host.files.rename(&part, name)).map_err(cannot_write)?;
-        if done.damaged > 0 {
-            host.note(&format!(
-                "backup: wrote {}; {} was not changed",
-                name.display(),
-                path.display()
-            ));
-        }
-        Ok(done)
-    });
-    let done = written.map_err(|why| {
-        // What cannot be removed now is overwritten by the next backup.
-        let _ = host.files.remove(&part);
-        let why = why.to_string();
-        Failure::Failed(format!(
-            "{}. {} was not changed.",
-            why.trim_end_matches('.'),
-            path.display()
-        ))
-    })?;
-    let folder = target.parent().expect("an absolute path to a file has a parent");
-    host.files.sync_folder(folder).map_err(cannot_write)?;
-    Ok(done)
+/// Fails unless the file is a backup of this cluster. A node that has lost its disk may have begun
+/// a new, empty cluster at the same address.
+fn require_cluster(host: &Host, path: &Path, cluster: &str) -> Result<(), Failure> {
+    let why = match Reader::new(verify::open(host, path)?).map(|it| it.contents.header) {
+        Ok(header) if header.cluster == cluster => return Ok(()),
+        Ok(header) => format!(
+            "holds a backup of cluster {} from {}, and this is cluster {cluster}",
+            header.cluster,
+            utc(header.started_ms)
+        ),
+        Err(damage) => format!("may belong to another cluster ({damage})"),
+    };
+    Err(Failure::Usage(format!(
+        "{} {why}, so it was not changed; choose another name, or add --replace",
+        path.display()
+    )))
 }

@@ -47,6 +47,8 @@ pub(crate) enum Kind {
     Part = 6,
     /// Any frame but the last in a file of a continuous backup (`directory/`).
     Continuous = 7,
+    /// A key that the backup lacks in whole or in part (`omission.rs`).
+    Omission = 8,
 }
 
 /// Why a file is not a complete, intact backup.
@@ -148,6 +150,7 @@ impl<R: Read> FrameReader<R> {
             Kind::Level3Keys,
             Kind::Part,
             Kind::Continuous,
+            Kind::Omission,
         ];
         let kind = kinds.into_iter().find(|kind| *kind as u8 == head[0]).ok_or(Damage::Newer)?;
         if kind == Kind::End && self.input.read(&mut [0])? > 0 {
@@ -180,6 +183,11 @@ impl<R: Read> FrameReader<R> {
         self.position += count;
         Ok(bytes)
     }
+}
+
+/// Whether a file that starts with these bytes is a backup of any format, or the start of one.
+pub(super) fn has_signature(start: &[u8]) -> bool {
+    start.iter().zip(&SIGNATURE[..SIGNATURE.len() - 2]).all(|(found, wanted)| found == wanted)
 }
 
 fn chained(previous: &Digest, head: &[u8], payload: &[u8]) -> Digest {

@@ -10,6 +10,7 @@ use peerage_core::api::{Capability, Consistency, FUNCTIONS_BUCKET, Mode};
 use super::bucket::{self, Bucket};
 use super::copy::Copier;
 use super::cut;
+use super::omission::Lacks;
 use super::output::Output;
 use super::status::{self, Status};
 use super::verify::{Contents, Header};
@@ -62,7 +63,7 @@ impl Job<'_> {
         out: impl Write,
     ) -> Result<Option<Written>, Failure> {
         let level =
-            super::level::to_copy(client, self.command, &self.level)?.or(Consistency::Quorum);
+            super::level::to_copy(client, self.command, &self.level)?.or(Consistency::Strict);
         let (status, host) = (status::read(client)?, &client.host.clone());
         let has_snapshots = self.has_snapshots(host, &status, &level);
         let needs_cut = |client: &mut Client| -> Result<bool, Failure> {
@@ -125,12 +126,11 @@ impl Job<'_> {
             let text = "a bucket was converted meanwhile, so its keys have moved; try again";
             return Err(Failure::Failed(String::from(text)));
         }
-        let contents = copier.output.finish()?;
+        let written = finish(copier)?;
         if !self.is_quiet {
             host.note(&format!("{}: {}", self.command, progress.finish()));
         }
-        let (damaged, without_siblings) = (copier.damaged.len() as u64, copier.without_siblings);
-        Ok(Some(Written { contents, damaged, without_siblings }))
+        Ok(Some(written))
     }
 
     /// Whether to read from snapshots. Warns if they are wanted and cannot be had.
@@ -158,6 +158,15 @@ impl Job<'_> {
             host.progress(self.command, Some(keys))
         }
     }
+}
+
+/// Records what was left out, and ends the backup.
+fn finish(copier: Copier<'_, impl Write>) -> Result<Written, Failure> {
+    let Copier { mut output, damaged, without_siblings, .. } = copier;
+    for (lacks, keys) in [(Lacks::Collection, &damaged), (Lacks::Siblings, &without_siblings)] {
+        keys.iter().try_for_each(|(bucket, key)| output.omit(lacks.of(bucket, key)))?;
+    }
+    Ok(Written { contents: output.finish()?, damaged: damaged.len() as u64, without_siblings })
 }
 
 pub(crate) fn overtaken() -> Failure {

@@ -13,8 +13,8 @@ pub(crate) struct Listed {
     pub(crate) has_chain: bool,
 }
 
-/// The restore points, the oldest first. There is at least one.
-pub(crate) fn list(host: &Host, folder: &Path) -> Result<Vec<Listed>, Failure> {
+/// The restore points, the oldest first, and their listing. There is at least one.
+pub(crate) fn list(host: &Host, folder: &Path) -> Result<(Vec<Listed>, Listing), Failure> {
     let shown = folder.display();
     if host.files.kind(folder).is_some_and(|kind| kind != FileKind::Folder) {
         return Err(Failure::Usage(format!(
@@ -22,12 +22,9 @@ pub(crate) fn list(host: &Host, folder: &Path) -> Result<Vec<Listed>, Failure> {
         )));
     }
     let listing = Listing::read(host, folder)?.with_expired_chains();
-    if let Some(warning) = listing.early_end() {
-        host.note(&format!("list: warning: {warning}"));
-    }
     let mut listed: Vec<Listed> = Vec::new();
     let mut previous: Option<u64> = None;
-    for point in listing.points {
+    for &point in &listing.points {
         let has_chain = point.is_full || previous == Some(point.number - 1);
         previous = has_chain.then_some(point.number);
         // A running backup may have pruned the file since the directory was read.
@@ -40,5 +37,5 @@ pub(crate) fn list(host: &Host, folder: &Path) -> Result<Vec<Listed>, Failure> {
             "{shown} has no restore point of a continuous backup"
         )));
     }
-    Ok(listed)
+    Ok((listed, listing))
 }

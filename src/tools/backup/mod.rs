@@ -17,6 +17,7 @@ pub(super) mod job;
 pub(super) mod keys;
 pub(super) mod level;
 pub(crate) mod list;
+pub(crate) mod omission;
 mod output;
 mod snapshots;
 pub(crate) mod status;
@@ -28,12 +29,13 @@ use super::failure::Failure;
 use super::host::{FileKind, Host};
 use verify::Contents;
 
-/// Checks every byte of a backup file, a directory, or the piped input `-`.
-pub(crate) fn check(host: &Host, path: &Path) -> Result<Contents, Failure> {
+/// Checks every byte of a backup file, a directory, or the piped input `-`. With `allows_partial`, a
+/// directory may lack its newest restore points.
+pub(crate) fn check(host: &Host, path: &Path, allows_partial: bool) -> Result<Contents, Failure> {
     let checked = if path == Path::new("-") {
         verify::check(host, host.files.piped_input(), None)
     } else if host.files.kind(path) == Some(FileKind::Folder) {
-        Ok(directory::verify(host, path)?)
+        Ok(directory::verify(host, path, allows_partial)?)
     } else {
         let file = verify::open(host, path)?;
         verify::check(host, &file, file.size().ok())

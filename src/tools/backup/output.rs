@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use super::bucket::Bucket;
 use super::file::{FrameWriter, Kind};
 use super::keys;
+use super::omission::Omission;
 use super::verify::{Contents, Header};
 use crate::tools::failure::Failure;
 use crate::tools::pages::Stored;
@@ -46,6 +47,13 @@ impl<W: Write> Output<W> {
             }
         };
         self.frames.write(kind, &payload).map_err(cannot_write)
+    }
+
+    /// Records what the backup lacks. It must not be called between the parts of a collection.
+    pub(super) fn omit(&mut self, omission: Omission) -> Result<(), Failure> {
+        self.frames.write(Kind::Omission, &omission.encode()).map_err(cannot_write)?;
+        self.contents.omitted.insert(omission);
+        Ok(())
     }
 
     pub(super) fn finish(self) -> Result<Contents, Failure> {

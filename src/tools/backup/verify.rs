@@ -1,5 +1,6 @@
 //! Reads a backup file, checks it and counts what it holds.
 
+use std::collections::BTreeSet;
 use std::io::{BufReader, Read};
 use std::path::Path;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::bucket::Bucket;
 use super::file::{Damage, FrameReader, Kind};
 use super::keys;
+use super::omission::Omission;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, File, Host};
 use crate::tools::pages::Stored;
@@ -31,8 +33,7 @@ pub(crate) struct Header {
 pub(crate) struct Contents {
     pub(crate) header: Header,
     pub(crate) buckets: Vec<(Bucket, Counts)>,
-    /// The damaged collections that a restore point lacks, by bucket and key. A file names none.
-    pub(crate) damaged: Vec<(String, Vec<u8>)>,
+    pub(crate) omitted: BTreeSet<Omission>,
 }
 
 /// The keys of one bucket, counted.
@@ -121,6 +122,9 @@ impl<R: Read> Reader<BufReader<R>> {
                     self.contents.add(&records);
                     return Ok(Some(Block { bucket: index, records, part: None }));
                 }
+                Kind::Omission => {
+                    self.contents.omitted.insert(Omission::decode(&payload).ok_or_else(malformed)?);
+                }
                 Kind::End => return Ok(None),
             }
         }
@@ -139,9 +143,16 @@ impl<R: Read> Reader<BufReader<R>> {
     }
 }
 
+impl Header {
+    /// Whether a release wrote it whose default level was `sloppy`, or `local` with sites.
+    pub(crate) fn has_old_default_levels(&self) -> bool {
+        matches!(self.version.as_bytes(), [b'0', b'.', b'1', b'.', b'0'..=b'5'])
+    }
+}
+
 impl Contents {
     pub(crate) fn new(header: Header) -> Self {
-        Self { header, buckets: Vec::new(), damaged: Vec::new() }
+        Self { header, buckets: Vec::new(), omitted: BTreeSet::new() }
     }
 
     /// Starts the next bucket.

@@ -60,10 +60,10 @@ impl WriteLevel {
     }
 
     /// The level of a read that precedes these writes: `local` if they stay in the site, and
-    /// `quorum` if they need not reach every site.
+    /// a majority if they need not reach every site.
     pub(crate) fn to_read_first(&self, otherwise: Consistency) -> ReadLevel {
         let level = match self.level {
-            Some(Consistency::Local) => Consistency::Local,
+            Some(level @ (Consistency::Local | Consistency::Strict)) => level,
             Some(Consistency::Each | Consistency::All) | None => otherwise,
             Some(_) => Consistency::Quorum,
         };
@@ -89,6 +89,7 @@ mod tests {
     fn the_read_before_a_write_needs_no_site_that_the_write_does_without() {
         for (level, read) in [
             (None, Consistency::Each),
+            (Some(Consistency::Strict), Consistency::Strict),
             (Some(Consistency::Quorum), Consistency::Quorum),
             (Some(Consistency::Local), Consistency::Local),
         ] {

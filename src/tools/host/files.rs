@@ -31,8 +31,8 @@ pub(crate) trait Files: Debug + Send + Sync {
     /// The names in a folder that are UTF-8, in any order.
     fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
 
-    /// Creates a folder and its missing parents durably. Only their owner can read them.
-    fn create_folder(&self, folder: &Path) -> io::Result<()>;
+    /// Creates a folder and its missing parents durably.
+    fn create_folder(&self, folder: &Path, mode: u32) -> io::Result<()>;
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
 

@@ -18,6 +18,7 @@ mod siblings;
 pub(crate) mod time;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::io::Seek;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +32,8 @@ use self::extra::ExtraKeys;
 use self::plan::{Plan, Target};
 use self::time::Moment;
 use self::writer::KeyWriter;
-use super::backup::verify::{self, Block, Reader};
+use super::backup::omission::{self, Omission};
+use super::backup::verify::{self, Block, Contents, Reader};
 use super::backup::{directory, status};
 use super::client::{Client, WriteLevel, retry};
 use super::failure::Failure;
@@ -51,6 +53,8 @@ pub(crate) struct Restore<'a> {
     pub(crate) has_time: bool,
     /// Given the cluster's time, returns the time that the user has named, or else the present.
     pub(crate) moment: &'a dyn Fn(u64) -> Result<Moment, Failure>,
+    /// Whether a directory may lack its newest restore points.
+    pub(crate) allows_partial: bool,
     pub(crate) selection: Selection,
     pub(crate) level: WriteLevel,
     /// The number of nodes that the client knows.
@@ -64,6 +68,8 @@ pub(crate) struct Prepared {
     started_ms: u64,
     plan: Plan,
     extra: ExtraKeys,
+    /// What the backup lacks of the selected keys.
+    omitted: BTreeSet<Omission>,
 }
 
 /// What happens to the selected keys.
@@ -91,11 +97,16 @@ impl Restore<'_> {
         let plan = Plan::new(client, self.nodes, self.selection.clone(), &self.level);
         let mut plan = plan.map_err(|why| untouched(&why))?;
         let file = self.open(host, &mut plan).map_err(|why| untouched(&why))?;
-        let (contents, censuses) =
+        let (mut contents, censuses) =
             census::take(host, &file, &plan.selection, plan.status.clock.now_ms).map_err(
                 |why| untouched(&Failure::Failed(format!("{}: {why}", self.path.display()))),
             )?;
         host.note(&format!("restore: {}", contents.summary()));
+        self.check_deletes(&contents)?;
+        policy::follow_default_level(host, &mut contents, &self.selection);
+        contents.omitted.retain(|it| self.selection.has_key(&it.bucket, &it.key));
+        plan.warnings
+            .extend(omission::require_none(&contents.omitted).err().map(|it| it.to_string()));
         let extra = plan.add_buckets(client, &contents, censuses).map_err(|why| untouched(&why))?;
         for step in plan.steps() {
             host.note(&format!("restore: plan: {step}"));
@@ -103,12 +114,13 @@ impl Restore<'_> {
         for warning in &plan.warnings {
             host.note(&format!("restore: warning: {warning}"));
         }
-        Ok(Prepared { file, started_ms: contents.header.started_ms, plan, extra })
+        let Contents { header, omitted, .. } = contents;
+        Ok(Prepared { file, started_ms: header.started_ms, plan, extra, omitted })
     }
 
     /// Carries out a plan, and records its start and its end in the server log.
     pub(crate) fn run(&self, client: &mut Client, prepared: Prepared) -> Result<Counts, Failure> {
-        let Prepared { file, started_ms, plan, extra } = prepared;
+        let Prepared { file, started_ms, plan, extra, .. } = prepared;
         let (time, path) = (utc(started_ms), self.path.display());
         let subject = format!("{} as of {time} from {path}", plan.selection);
         audit(client, &format!("restore started: {subject}"));
@@ -128,19 +140,27 @@ impl Restore<'_> {
     }
 
     fn check_path(&self, host: &Host) -> Result<(), Failure> {
-        let (path, selection, kind) = (self.path, &self.selection, host.files.kind(self.path));
+        let (path, kind) = (self.path, host.files.kind(self.path));
         let why = if kind == Some(FileKind::Folder) {
             return Ok(());
         } else if path == Path::new("-") || kind == Some(FileKind::Special) {
             "a backup is verified before it is restored, so it must be a regular file"
         } else if self.has_time && kind.is_some() {
             "a backup file holds only one time; --at needs the directory of `backup follow`"
-        } else if selection.deletes_extra && path.extension().is_some_and(|it| it == "incomplete") {
-            "this backup lacks damaged collections, which --delete-extra would delete"
         } else {
             return verify::open(host, path).map(drop);
         };
         Err(Failure::Usage(String::from(why)))
+    }
+
+    /// Up to release 0.1.5 only the name of a file said that it lacks keys, and not which.
+    fn check_deletes(&self, contents: &Contents) -> Result<(), Failure> {
+        let is_incomplete = self.path.extension().is_some_and(|it| it == "incomplete");
+        if self.selection.deletes_extra && is_incomplete && contents.omitted.is_empty() {
+            let text = "this backup lacks damaged collections, which --delete-extra would delete";
+            return Err(Failure::Usage(String::from(text)));
+        }
+        Ok(())
     }
 
     /// Opens the backup. For a directory, says which restore point that is.
@@ -153,9 +173,7 @@ impl Restore<'_> {
         if at_ms.is_some() {
             host.note(&format!("restore: --at is {}", time::show(unix_ms, &zone)));
         }
-        let (file, contents) = directory::open_at(host, self.path, at_ms)?;
-        let point_ms = contents.header.started_ms;
-        plan.damaged = contents.damaged;
+        let (file, point_ms) = directory::open_at(host, self.path, at_ms, self.allows_partial)?;
         let gap = Duration::from_secs(unix_ms.saturating_sub(point_ms).div_ceil(1_000));
         let (point, age) = (time::show(point_ms, &zone), humantime::format_duration(gap));
         let relation = if at_ms.is_some() { "earlier" } else { "ago" };
@@ -240,6 +258,11 @@ impl Prepared {
     /// Whether the plan replaces or drops anything, so that the user should confirm it.
     pub(crate) fn has_warnings(&self) -> bool {
         !self.plan.warnings.is_empty()
+    }
+
+    /// Fails if the backup lacks any of the selected keys. The others can still be restored.
+    pub(crate) fn require_complete(&self) -> Result<(), Failure> {
+        omission::require_none(&self.omitted)
     }
 
     pub(crate) fn expected_counts(&self) -> Counts {

@@ -35,8 +35,6 @@ pub(super) struct Plan {
     pub(super) value_bytes_max: usize,
     /// The buckets, by their names in the backup.
     pub(super) buckets: BTreeMap<String, Target>,
-    /// Keys that existed although the backup lacks them, with their buckets. They are not deleted.
-    pub(super) damaged: Vec<(String, Vec<u8>)>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -71,8 +69,8 @@ impl Plan {
             let limit = node.call(&Call::read("INFO"))?.number("value_bytes_max");
             value_bytes_max = value_bytes_max.min(limit.unwrap_or(u64::MAX));
         }
-        // After a write at `quorum`, a read at `local` may still find the old value.
-        let default = if status.sites.len() > 1 { Consistency::Each } else { Consistency::Quorum };
+        // After a write to a majority, a read at `local` may still find the old value.
+        let default = if status.sites.len() > 1 { Consistency::Each } else { Consistency::Strict };
         Ok(Self {
             status,
             selection,
@@ -80,7 +78,6 @@ impl Plan {
             read_level: level.to_read_first(default),
             value_bytes_max: usize::try_from(value_bytes_max).unwrap_or(usize::MAX),
             buckets: BTreeMap::new(),
-            damaged: Vec::new(),
             warnings: Vec::new(),
         })
     }
@@ -95,8 +92,9 @@ impl Plan {
         let (listed, mut extra) = (bucket::listed(client)?, ExtraKeys::new(&client.host));
         for (source, saved) in self.sources(contents, &listed)? {
             let mut census = censuses.remove(&source).unwrap_or_default();
-            for (_, key) in self.damaged.iter().filter(|(bucket, _)| *bucket == source) {
-                census.names.insert(key);
+            // These keys existed, so they are not deleted.
+            for omission in contents.omitted.iter().filter(|it| it.bucket == source) {
+                census.names.insert(&omission.key);
             }
             let name = self.selection.into.clone().unwrap_or_else(|| source.clone());
             let current = listed.iter().find(|it| it.name == name);

@@ -15,9 +15,12 @@ use peerage_client::Call;
 use peerage_core::api::{Capability, Mode};
 
 use super::census::Census;
+use super::selection::Selection;
 use super::siblings::SiblingPolicy;
-use crate::tools::backup::bucket::Settings;
+use crate::tools::backup::bucket::{Bucket, Settings};
 use crate::tools::backup::status::Status;
+use crate::tools::backup::verify::Contents;
+use crate::tools::host::Host;
 use crate::tools::parts::STORED_GROWTH;
 use crate::tools::text::counted;
 
@@ -129,6 +132,26 @@ impl Policy {
     /// The requests that follow its keys.
     pub(super) fn changes_after(&self, name: &str) -> Vec<Call> {
         self.after.iter().flat_map(|it| it.changes(name, self.during.as_ref())).collect()
+    }
+}
+
+/// Gives today's default level to the buckets that have the default of an earlier release, as an
+/// upgrade of their cluster would.
+pub(super) fn follow_default_level(host: &Host, contents: &mut Contents, selection: &Selection) {
+    if !contents.header.has_old_default_levels() {
+        return;
+    }
+    for (Bucket { name, settings }, _) in &mut contents.buckets {
+        if let Some(Settings { level, .. }) = settings
+            && ["sloppy", "local"].contains(&level.as_str())
+            && selection.has_bucket(name)
+        {
+            host.note(&format!(
+                "restore: bucket {name} had the former default level, which now stands for \
+                 strict; `peerage bucket set {name} --level {level}` chooses it again"
+            ));
+            *level = String::from("strict");
+        }
     }
 }
 

@@ -29,6 +29,10 @@ impl Selection {
         }
     }
 
+    pub(super) fn has_key(&self, bucket: &str, key: &[u8]) -> bool {
+        self.has_bucket(bucket) && key.starts_with(&self.prefix)
+    }
+
     /// Limits a scan or a count to the prefix.
     pub(super) fn filter(&self, call: Call) -> Call {
         if self.prefix.is_empty() { call } else { call.bytes(&[("prefix", &self.prefix[..])]) }

@@ -207,7 +207,7 @@ impl Files for Disk {
         Ok(names.map(String::from).collect())
     }
 
-    fn create_folder(&self, _: &Path) -> io::Result<()> {
+    fn create_folder(&self, _: &Path, _: u32) -> io::Result<()> {
         self.change().map(drop)
     }
 

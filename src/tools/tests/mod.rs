@@ -56,7 +56,7 @@ fn import(client: &mut Client, disk: &Disk, text: &str) -> Result<(), Failure> {
 }
 
 fn back_up(client: &mut Client) -> Result<(), Failure> {
-    let backup = Backup { level: ReadLevel::default(), no_snapshot: true };
+    let backup = Backup { no_snapshot: true, ..Backup::default() };
     backup.write_file(client, Path::new(BACKUP)).map(drop)
 }
 
@@ -65,6 +65,7 @@ fn restore(client: &mut Client) {
         path: Path::new(BACKUP),
         has_time: false,
         moment: &|_| panic!("a file has only one time"),
+        allows_partial: false,
         selection: Selection::default(),
         level: WriteLevel::default(),
         nodes: 1,

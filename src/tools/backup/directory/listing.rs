@@ -4,13 +4,13 @@
 //! and the state names the first and the last, so every missing file is noticed. The times go back
 //! only where a clock was set back.
 //!
-//! A copy of a running backup has a state that is newer than its list of files. So the points that
-//! are missing at the end are no error, and nor is a retention that begins after the last point.
+//! A copy of a running backup has a state that is newer than its list of files. So the user may
+//! accept that points are missing at the end, and a retention may begin after the last point.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::state::{STATE, State};
+use super::state::{NEXT_STATE, STATE, State};
 use crate::tools::failure::Failure;
 use crate::tools::host::Host;
 use crate::tools::text::{counted, utc};
@@ -24,8 +24,8 @@ pub(crate) struct Listing {
     pub(crate) expired: Vec<Point>,
     /// The number at which the retention begins.
     pub(crate) oldest: u64,
-    /// The last point that the state names. A restore can do without the state.
-    announced: u64,
+    /// The last point that the state names; `None` without a state.
+    announced: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +58,10 @@ impl Point {
 impl Listing {
     pub(crate) fn read(host: &Host, folder: &Path) -> Result<Self, Failure> {
         // The state comes first, so that it names no point that was added after the listing.
+        // Until the first point is committed, the only state is the next one.
         let state = State::read(host, &folder.join(STATE));
+        let first = || State::read(host, &folder.join(NEXT_STATE)).filter(|it| it.newest == 1);
+        let announced = state.as_ref().map(|it| it.newest).or_else(|| first().map(|it| it.newest));
         let cannot = |error: io::Error| {
             Failure::Failed(format!("cannot read {}: {error}", folder.display()))
         };
@@ -76,7 +79,7 @@ impl Listing {
             (None, all) => all.first().map_or(0, |first| first.number),
         };
         let points = expired.split_off(expired.partition_point(|point| point.number < oldest));
-        let announced = state.map_or(0, |state| state.newest);
+        let announced = announced.filter(|_| state.is_some() || !points.is_empty());
         Ok(Self { folder: folder.into(), points, expired, oldest, announced })
     }
 
@@ -95,20 +98,28 @@ impl Listing {
 
     /// The number of the last point that is here.
     pub(crate) fn newest(&self) -> u64 {
-        self.points.last().map_or(self.announced, |point| point.number)
+        self.points.last().map_or(self.announced.unwrap_or(0), |point| point.number)
     }
 
-    /// Says where the directory ends, if later points have been written.
-    pub(crate) fn early_end(&self) -> Option<String> {
-        let last = self.points.last().filter(|last| last.number < self.announced)?;
-        Some(format!(
-            "{} ends with the restore point of {} ({}) and lacks {}, as a copy of a running \
-             backup may",
-            self.folder.display(),
-            utc(last.time_ms),
-            last.name(),
-            counted(self.announced - last.number, "later point")
-        ))
+    /// Fails if later points have been written, or may have been. If the user allows that, it only
+    /// says where the directory ends.
+    pub(crate) fn check_end(&self, host: &Host, allows_partial: bool) -> Result<(), Failure> {
+        let Some(last) = self.points.last() else { return Ok(()) };
+        let lacks = match self.announced {
+            Some(announced) if announced <= last.number => return Ok(()),
+            Some(announced) => counted(announced - last.number, "later point"),
+            None => format!("an intact file `{STATE}`, so later points may be missing"),
+        };
+        let (folder, time, name) = (self.folder.display(), utc(last.time_ms), last.name());
+        let text =
+            format!("{folder} ends with the restore point of {time} ({name}) and lacks {lacks}");
+        if allows_partial {
+            host.note(&format!("warning: {text}"));
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "{text}. A copy of a running backup may end early; --allow-partial accepts that"
+        )))
     }
 
     /// The chain that ends with the latest point up to a time, or else with the last point.

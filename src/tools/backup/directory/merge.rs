@@ -22,6 +22,7 @@ use super::records::{Op, Record, Selected, Value, read_chain, slot_of};
 use super::sort::{Item, Sorter};
 use crate::tools::backup::bucket::Bucket;
 use crate::tools::backup::keys::{put_bytes, take_bytes, take_number};
+use crate::tools::backup::omission::Lacks;
 use crate::tools::backup::output::Output;
 use crate::tools::backup::verify::{Contents, Header};
 use crate::tools::failure::Failure;
@@ -89,7 +90,6 @@ pub(super) fn write(
         pages: Pages::default(),
     };
     let (mut items, mut value) = (sorter.finish().map_err(no_scratch)?, Vec::new());
-    let mut damaged = Vec::new();
     while let Some(item) = items.pop().map_err(no_scratch)? {
         let entry = Entry::of(&item).ok_or_else(malformed)?;
         let Record { op, key, body } = entry.record;
@@ -114,8 +114,8 @@ pub(super) fn write(
         if !items.has_more_of(&item[0]) {
             merger.batch_bytes += key.len() + value.len();
             let decoded = Value::decode(&value).ok_or_else(malformed)?;
-            if matches!(decoded, Value::Damaged) {
-                damaged.push((entry.bucket.to_owned(), key.to_vec()));
+            if Value::lacks_siblings(&value) {
+                merger.output.omit(Lacks::Siblings.of(entry.bucket, key))?;
             }
             merger.write_key(key, decoded)?;
             merger.drop_pages();
@@ -126,7 +126,7 @@ pub(super) fn write(
     for empty in &outline.buckets {
         merger.output.write(empty, Part::ONLY, &[])?;
     }
-    Ok(Contents { damaged, ..merger.output.finish()? })
+    merger.output.finish()
 }
 
 impl Outline {
@@ -206,10 +206,7 @@ impl<W: Write> Merger<W> {
                     self.output.write(&self.bucket, Part { number, count }, &[stored])?;
                 }
             }
-            Value::Damaged => self.host.note(&format!(
-                "peerage: warning: {} was damaged at that time, and is left out",
-                self.name_of(key)
-            )),
+            Value::Damaged => self.output.omit(Lacks::Collection.of(&self.bucket.name, key))?,
         }
         let is_full = self.batch.len() >= PAGE_KEYS_MAX || self.batch_bytes >= PAGE_BYTES_MAX;
         if is_full { self.flush() } else { Ok(()) }
@@ -246,14 +243,10 @@ impl<W: Write> Merger<W> {
     }
 
     fn incomplete(&self, key: &[u8]) -> Failure {
-        Failure::Failed(format!("the backup lacks a part of {}", self.name_of(key)))
-    }
-
-    fn name_of(&self, key: &[u8]) -> String {
-        format!(
-            "the collection {} in the bucket {}",
+        Failure::Failed(format!(
+            "the backup lacks a part of the collection {} in the bucket {}",
             text::printable_cut(key, 60),
             self.bucket.name
-        )
+        ))
     }
 }

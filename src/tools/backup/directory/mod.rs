@@ -29,30 +29,35 @@ use crate::tools::text::{counted, utc};
 use listing::{Listing, Point};
 
 /// The last restore point up to a time, or else the newest, as an ordinary backup in a temporary
-/// file. Also returns what that point holds.
+/// file. Also returns the time of that point.
 pub(crate) fn open_at(
     host: &Host,
     folder: &Path,
     at_ms: Option<u64>,
-) -> Result<(File, Contents), Failure> {
+    allows_partial: bool,
+) -> Result<(File, u64), Failure> {
     let listing = Listing::read(host, folder)?.with_expired_chains();
     let chain = listing.chain_at(at_ms)?;
     let point = *chain.last().expect("a chain has a full backup");
-    if let Some(text) = listing.early_end().filter(|_| point.number == listing.newest()) {
-        host.note(&format!("restore: warning: {text}"));
+    if point.number == listing.newest() && at_ms != Some(point.time_ms) {
+        listing.check_end(host, allows_partial)?;
     }
     if listing.points.iter().any(|other| *other > point && other.time_ms < point.time_ms) {
         let text = "a clock was set back after this restore point, so its time may be wrong";
         host.note(&format!("restore: warning: {text}"));
     }
     let mut file = host.files.temporary(&host.files.temporary_folder()).map_err(no_scratch)?;
-    let contents = merge::write(host, folder, chain, BufWriter::new(&file))?;
+    merge::write(host, folder, chain, BufWriter::new(&file))?;
     file.rewind().map_err(no_scratch)?;
-    Ok((file, contents))
+    Ok((file, point.time_ms))
 }
 
 /// Checks every file, and merges every chain. Returns what the newest restore point holds.
-pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
+pub(crate) fn verify(
+    host: &Host,
+    folder: &Path,
+    allows_partial: bool,
+) -> Result<Contents, Failure> {
     let listing = Listing::read(host, folder)?;
     let check = |chain: &[Point]| merge::write(host, folder, chain, io::sink());
     // The first fault, and the index from which there is none.
@@ -64,9 +69,6 @@ pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
         }
     }
     let contents = listing.chain_at(None).and_then(check)?;
-    if let Some(text) = listing.early_end() {
-        host.note(&format!("verify: warning: {text}"));
-    }
     let intact = &listing.points[intact_from..];
     let count = counted(intact.len(), "restore point");
     let (first, last) = (utc(intact[0].time_ms), utc(contents.header.started_ms));
@@ -75,7 +77,7 @@ pub(crate) fn verify(host: &Host, folder: &Path) -> Result<Contents, Failure> {
         return Err(why);
     }
     host.note(&format!("verify: {count} from {first} to {last}"));
-    Ok(contents)
+    listing.check_end(host, allows_partial).map(|()| contents)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it takes the place of the error")]

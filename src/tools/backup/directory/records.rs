@@ -103,6 +103,8 @@ impl Op {
 impl Value {
     const PAGED: u8 = 2;
     const PARTS: u8 = 3;
+    /// Set in the tag of a value that lacks some of its siblings.
+    const LACKS_SIBLINGS: u8 = 0x80;
 
     pub(crate) fn encode(self) -> Vec<u8> {
         let (tag, stored) = match self {
@@ -117,9 +119,22 @@ impl Value {
         body
     }
 
+    /// Like [`Self::encode`], for a key that has further siblings.
+    pub(crate) fn encode_without_siblings(self) -> Vec<u8> {
+        let mut body = self.encode();
+        if let Some(tag) = body.first_mut() {
+            *tag |= Self::LACKS_SIBLINGS;
+        }
+        body
+    }
+
+    pub(super) fn lacks_siblings(body: &[u8]) -> bool {
+        body.first().is_some_and(|tag| tag & Self::LACKS_SIBLINGS != 0)
+    }
+
     pub(super) fn decode(body: &[u8]) -> Option<Self> {
         let Some((&tag, rest)) = body.split_first() else { return Some(Self::Gone) };
-        match (tag, keys::decode(rest)?.pop()) {
+        match (tag & !Self::LACKS_SIBLINGS, keys::decode(rest)?.pop()) {
             (1, Some(stored)) => Some(Self::Whole(stored)),
             (Self::PAGED, Some(stored)) => Some(Self::Paged(stored.shown)),
             (Self::PARTS, Some(stored)) => Some(Self::Parts(stored.shown)),
@@ -136,7 +151,9 @@ impl Value {
 
     /// Decodes a value only if it is `Paged`.
     pub(crate) fn head_in(body: &[u8]) -> Option<Version> {
-        Some(keys::decode(body.strip_prefix(&[Self::PAGED])?)?.pop()?.shown)
+        let (_, rest) =
+            body.split_first().filter(|it| it.0 & !Self::LACKS_SIBLINGS == Self::PAGED)?;
+        Some(keys::decode(rest)?.pop()?.shown)
     }
 }
 

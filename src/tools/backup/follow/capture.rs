@@ -26,12 +26,13 @@ use crate::tools::backup::bucket::{self, Bucket};
 use crate::tools::backup::cut::Cut;
 use crate::tools::backup::directory::records::{Op, Value};
 use crate::tools::backup::directory::state::Feed;
+use crate::tools::backup::omission::Lacks;
 use crate::tools::backup::output::json;
 use crate::tools::backup::snapshots::{Placement, Stop};
 use crate::tools::backup::status;
 use crate::tools::client::{Client, retry};
 use crate::tools::failure::Failure;
-use crate::tools::{pages, text};
+use crate::tools::pages;
 
 const BAD_CURSOR: &str = "bad_cursor";
 const EVENTS_MAX: u64 = 10_000;
@@ -142,10 +143,7 @@ impl Capture<'_> {
             return Err(Stop::SnapshotLost);
         }
         for (bucket, key) in &self.damaged {
-            let key = text::printable_cut(key, 60);
-            self.client.host.note(&format!(
-                "backup: warning: in the bucket {bucket}, the collection {key} is damaged"
-            ));
+            self.recorder.omit(Lacks::Collection.of(bucket, key));
         }
         Ok(())
     }

@@ -6,9 +6,9 @@ use serde_json::value::RawValue;
 
 use super::recorder::Recorder;
 use crate::tools::backup::directory::records::{Op, Value};
+use crate::tools::backup::omission::Lacks;
 use crate::tools::backup::snapshots::{Placement, absent_keys};
 use crate::tools::failure::Failure;
-use crate::tools::host::Host;
 use crate::tools::pages::{Stored, Version};
 use crate::tools::text;
 
@@ -50,7 +50,13 @@ pub(super) fn record(
             recorder.write(Op::Reset, &[], slots.get().as_bytes())?;
         } else {
             let key = decoded(std::mem::take(&mut item.key), is_base64)?;
-            recorder.write(op, &key, &item.into_value(recorder.host, &key, is_base64)?.encode())?;
+            let body = if item.siblings.iter().any(|it| it.head.is_some()) {
+                recorder.omit(Lacks::Siblings.of(bucket.name, &key));
+                item.into_value(is_base64)?.encode_without_siblings()
+            } else {
+                item.into_value(is_base64)?.encode()
+            };
+            recorder.write(op, &key, &body)?;
             count += 1;
         }
     }
@@ -61,14 +67,9 @@ pub(super) fn record(
 }
 
 impl Item {
-    fn into_value(mut self, host: &Host, key: &[u8], is_base64: bool) -> Result<Value, Failure> {
+    fn into_value(mut self, is_base64: bool) -> Result<Value, Failure> {
         let mut siblings = std::mem::take(&mut self.siblings);
-        if siblings.iter().any(|it| it.head.is_some()) {
-            let key = text::printable_cut(key, 60);
-            let why = "has a large collection among its siblings, so some are left out";
-            host.note(&format!("backup: warning: {key} {why}"));
-            siblings.retain(|it| it.head.is_none());
-        }
+        siblings.retain(|it| it.head.is_none());
         if self.value.is_none() {
             return Ok(Value::Gone);
         } else if self.head.is_some() {

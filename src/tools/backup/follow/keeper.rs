@@ -3,20 +3,24 @@
 //! A point and its state are durable under other names before either is renamed. A chain is deleted
 //! only after the full backup that replaces it has been read back. Deleting needs no free space.
 //!
+//! The two renames of a commit and their recovery are why this does not use `output_file`.
+//!
 //! After a failed write the memory is ahead of the files, so the directory must be opened again.
 
-use std::io;
 use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+use std::io::{self, Read};
 use std::path::Path;
 
 use super::recorder::Chain;
 use crate::tools::backup::directory::listing::{Listing, Point};
 use crate::tools::backup::directory::records::{Op, read_chain};
 use crate::tools::backup::directory::state::{NEXT_STATE, STATE, State};
+use crate::tools::backup::file::has_signature;
 use crate::tools::backup::output::cannot_write;
 use crate::tools::backup::verify::Header;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Access, File, Host};
+use crate::tools::output_file;
 
 const LOCK: &str = "lock";
 const NEXT_POINT: &str = "point.next";
@@ -43,9 +47,15 @@ pub(super) struct Draft {
 }
 
 impl<'a> Keeper<'a> {
-    pub(super) fn lock(host: &Host, folder: &Path) -> io::Result<File> {
-        host.files.create_folder(folder)?;
-        host.files.open(&folder.join(LOCK), Access::Lock)
+    /// Creates and locks the directory. `None` if another backup has locked it.
+    pub(super) fn lock(host: &Host, folder: &Path) -> Result<Option<File>, Failure> {
+        output_file::create_folder(host, folder)?;
+        refuse_foreign_files(host, folder)?;
+        let path = folder.join(LOCK);
+        match host.files.open(&path, Access::Lock) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            lock => lock.map(Some).map_err(|error| output_file::cannot_create(&path, &error)),
+        }
     }
 
     /// Completes or removes what an interrupted run has left.
@@ -187,15 +197,18 @@ impl<'a> Keeper<'a> {
         }
     }
 
-    /// The id in the newest full backup, as far as that can be read.
+    /// The id in the newest full backup whose start can be read.
     fn read_cluster(&self) -> String {
-        let full = self.listing.points.iter().copied().rfind(|point| point.is_full);
-        let mut cluster = String::new();
-        drop(read_chain(self.host, self.folder, full.as_slice(), &mut |record| {
-            cluster = serde_json::from_slice::<Header>(record.body)?.cluster;
-            Err(io::Error::other("only the first record is needed"))
-        }));
-        cluster
+        let cluster_of = |full: &Point| {
+            let mut cluster = None;
+            drop(read_chain(self.host, self.folder, &[*full], &mut |record| {
+                cluster = Some(serde_json::from_slice::<Header>(record.body)?.cluster);
+                Err(io::Error::other("only the first record is needed"))
+            }));
+            cluster
+        };
+        let fulls = self.listing.points.iter().filter(|point| point.is_full);
+        fulls.rev().find_map(cluster_of).unwrap_or_default()
     }
 
     fn create(&self, name: &str) -> io::Result<File> {
@@ -218,4 +231,27 @@ impl<'a> Keeper<'a> {
     fn warn(&self, text: &str) {
         self.host.note(&format!("backup: warning: {text}"));
     }
+}
+
+/// Fails if the directory belongs to a node, or if a backup would replace someone's file in it.
+fn refuse_foreign_files(host: &Host, folder: &Path) -> Result<(), Failure> {
+    let is_foreign = |name: &&str| {
+        let mut start = Vec::new();
+        let file = host.files.open(&folder.join(name), Access::Read);
+        // A power loss may leave zeros in place of bytes that were not synced.
+        file.and_then(|file| file.take(output_file::START_BYTES).read_to_end(&mut start)).is_ok()
+            && !has_signature(&start)
+            && start.iter().any(|&byte| byte != 0)
+    };
+    let why = if host.files.kind(&folder.join("identity")).is_some() {
+        String::from("is a node's data directory, so the backup would be lost with that node")
+    } else if Listing::read(host, folder).is_ok_and(|listing| listing.newest() > 0) {
+        // Beside restore points, a file with such a name is only damaged.
+        return Ok(());
+    } else if let Some(name) = [STATE, NEXT_STATE, NEXT_POINT].into_iter().find(is_foreign) {
+        format!("has a file `{name}` that is not part of a backup, and would be replaced")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Usage(format!("{} {why}; use another directory", folder.display())))
 }

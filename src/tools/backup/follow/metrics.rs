@@ -1,15 +1,24 @@
 //! The file of Prometheus metrics.
 
 use std::cell::Cell;
-use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
 use super::clocks::SKEW_MS_MAX;
-use crate::tools::host::{Access, Host};
+use crate::tools::failure::Failure;
+use crate::tools::host::Host;
+use crate::tools::output_file::{self, Kind, PUBLIC, Replace};
 
 /// How often a running full backup shows that it advances.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+
+/// A collector that runs as another user reads the file.
+const METRICS: Kind = Kind {
+    name: "the metrics of a backup",
+    matches: |start| start.starts_with(b"# HELP peerage_backup_"),
+    mode: PUBLIC,
+    is_shared: false,
+};
 
 #[derive(Default)]
 pub(super) struct Metrics<'a> {
@@ -45,7 +54,7 @@ impl Metrics<'_> {
         }
     }
 
-    pub(super) fn write(&self, host: &Host) -> io::Result<()> {
+    pub(super) fn write(&self, host: &Host) -> Result<(), Failure> {
         let Some(path) = self.path else { return Ok(()) };
         let (interval_s, damaged) = (self.interval_ms.div_ceil(1_000), self.damaged as u64);
         let progress_s = self.progress.get().map_or(0, |(_, unix_ms)| unix_ms / 1_000);
@@ -59,14 +68,6 @@ impl Metrics<'_> {
             let name = format!("peerage_backup_{name}");
             format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n")
         });
-        let next = path.with_added_extension("next");
-        let written = host
-            .files
-            .open(&next, Access::Write)
-            .and_then(|mut file| file.write_all(lines.concat().as_bytes()))
-            .and_then(|()| host.files.rename(&next, path));
-        written.map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
-        })
+        output_file::write(host, path, &METRICS, Replace::OwnKindOnly, lines.concat().as_bytes())
     }
 }

@@ -25,7 +25,6 @@ mod metrics;
 mod recorder;
 
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -33,6 +32,7 @@ use peerage_core::api::Capability;
 
 use super::directory::listing::Point;
 use super::directory::records::{Op, link};
+use super::omission::{self, Omission};
 use super::output::{cannot_write, json};
 use super::snapshots::Stop;
 use super::status::{self, Status};
@@ -77,6 +77,7 @@ pub(crate) struct Added {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
     damaged: usize,
+    omitted: BTreeSet<Omission>,
 }
 
 /// What a run keeps through its failures.
@@ -104,13 +105,13 @@ enum Obstacle {
 }
 
 impl ContinuousBackup<'_> {
-    /// Adds restore points, and passes each to `on_added`. With `once`, it returns the number of
-    /// damaged collections that the point lacks.
+    /// Adds restore points, and passes each to `on_added`. With `once`, it fails if the point that
+    /// it has added lacks anything.
     pub(crate) fn run(
         &self,
         client: &mut Client,
         on_added: &mut dyn FnMut(&Added) -> Result<(), Failure>,
-    ) -> Result<usize, Failure> {
+    ) -> Result<(), Failure> {
         let (host, interval_ms) = (&client.host.clone(), self.interval_ms);
         let mut follower = Follower {
             settings: self,
@@ -161,7 +162,7 @@ impl ContinuousBackup<'_> {
                 reported => reported?,
             }
             if self.once {
-                return Ok(damaged);
+                return omission::require_none(&added.omitted);
             }
         }
     }
@@ -242,29 +243,23 @@ impl<'a> Follower<'a> {
 
     fn open(&mut self) -> Result<Keeper<'a>, Obstacle> {
         let (host, folder) = (self.host, self.settings.directory);
-        let name = folder.display();
-        let lock = Keeper::lock(host, folder).map_err(|error| {
-            let text = format!("cannot write to {name}: {error}");
-            if error.kind() == ErrorKind::WouldBlock {
-                Obstacle::Permanent(Failure::Failed(format!("another backup is writing to {name}")))
-            } else if !self.has_started && is_wrong_path(&error) {
-                Obstacle::Permanent(Failure::Usage(text))
-            } else {
-                Obstacle::Temporary(Failure::Failed(text))
+        let lock = match Keeper::lock(host, folder) {
+            Ok(Some(lock)) => lock,
+            Ok(None) => {
+                let text = format!("another backup is writing to {}", folder.display());
+                return Err(Obstacle::Permanent(Failure::Failed(text)));
             }
-        })?;
+            Err(why @ Failure::Usage(_)) if !self.has_started => {
+                return Err(Obstacle::Permanent(why));
+            }
+            Err(why) => return Err(Obstacle::Temporary(why)),
+        };
         let keeper = Keeper::open(host, folder, lock).map_err(Obstacle::Temporary)?;
         if !self.has_started {
-            if host.files.kind(&folder.join("identity")).is_some() {
-                host.note(&format!(
-                    "backup: warning: {name} is a node's data directory, so the backup would be \
-                     lost with that node; use a directory on another disk"
-                ));
-            }
             let last = keeper.listing.chain_at(None).ok().and_then(<[Point]>::last);
             self.metrics.set_time(host, last.map_or(0, |point| point.time_ms));
-            if let Some(error) = self.metrics.write(host).err().filter(is_wrong_path) {
-                return Err(Obstacle::Permanent(Failure::Usage(error.to_string())));
+            if let Err(why @ Failure::Usage(_)) = self.metrics.write(host) {
+                return Err(Obstacle::Permanent(why));
             }
         }
         Ok(keeper)
@@ -339,10 +334,11 @@ impl<'a> Follower<'a> {
         let time_ms = readings.date_after(keeper.listing.points.last());
         let point = Point { number: keeper.listing.newest() + 1, time_ms, is_full };
         let (keys, damaged) = (capture.recorder.keys.total(), capture.damaged.len());
+        let omitted = std::mem::take(&mut capture.recorder.omitted);
         capture.finish(&link(point, draft.before))?;
         let bytes = draft.file.size().map_err(cannot_write)?;
         keeper.commit(draft, point)?;
-        Ok(Added { point, started_ms: started_ms.min(time_ms), keys, bytes, damaged })
+        Ok(Added { point, started_ms: started_ms.min(time_ms), keys, bytes, damaged, omitted })
     }
 
     /// Warns when the two clocks begin to differ.
@@ -361,18 +357,4 @@ impl<'a> Follower<'a> {
 
 fn warn_of_retry(host: &Host, why: &str) {
     host.note(&format!("backup: warning: {}; trying again", why.trim_end_matches('.')));
-}
-
-fn is_wrong_path(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::NotFound
-            | ErrorKind::PermissionDenied
-            | ErrorKind::AlreadyExists
-            | ErrorKind::NotADirectory
-            | ErrorKind::IsADirectory
-            | ErrorKind::ReadOnlyFilesystem
-            | ErrorKind::InvalidFilename
-            | ErrorKind::InvalidInput
-    )
 }

@@ -13,13 +13,14 @@ use crate::tools::backup::directory::pages::{Label, PageFile, Pages};
 use crate::tools::backup::directory::records::{
     Op, Record, RecordWriter, Selected, Value, slot_of,
 };
+use crate::tools::backup::omission::{self, Omission};
 use crate::tools::backup::output::cannot_write;
 use crate::tools::failure::Failure;
 use crate::tools::host::{File, Host};
 use crate::tools::pages::Version;
 
 pub(super) struct Recorder<'a> {
-    pub(super) host: &'a Host,
+    host: &'a Host,
     writer: RecordWriter<'a>,
     pub(super) chain: &'a mut Chain,
     pub(super) keys: KeyCount,
@@ -27,6 +28,8 @@ pub(super) struct Recorder<'a> {
     pub(super) metrics: Option<&'a Metrics<'a>>,
     /// Whether a write has failed, so that the file may lack a record.
     pub(super) is_broken: bool,
+    /// What this point has left out.
+    pub(super) omitted: BTreeSet<Omission>,
 }
 
 /// What the next increment builds on.
@@ -66,6 +69,7 @@ impl<'a> Recorder<'a> {
             keys: KeyCount::default(),
             metrics: None,
             is_broken: false,
+            omitted: BTreeSet::new(),
         })
     }
 
@@ -81,6 +85,15 @@ impl<'a> Recorder<'a> {
         let written = self.writer.write(record).and_then(|()| self.chain.apply(record));
         self.is_broken |= written.is_err();
         written.map_err(cannot_write)
+    }
+
+    /// Notes that the next record lacks something, and warns of it once.
+    pub(super) fn omit(&mut self, omission: Omission) {
+        if self.omitted.insert(omission.clone())
+            && let Err(why) = omission::require_none(&BTreeSet::from([omission]))
+        {
+            self.host.note(&format!("backup: warning: {why}"));
+        }
     }
 
     /// Names the bucket of the next records.

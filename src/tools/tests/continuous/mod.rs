@@ -27,7 +27,7 @@ use crate::tools::backup;
 use crate::tools::backup::create::Backup;
 use crate::tools::backup::directory::listing::{Listing, Point};
 use crate::tools::backup::follow::{Added, ContinuousBackup};
-use crate::tools::client::{ReadLevel, WriteLevel};
+use crate::tools::client::WriteLevel;
 use crate::tools::failure::Failure;
 use crate::tools::host::{Files, Host};
 use crate::tools::restore::time::Moment;
@@ -81,6 +81,7 @@ fn restore(
         path: Path::new(path),
         has_time: at_ms.is_some(),
         moment: &|now_ms| Ok(Moment { unix_ms: at_ms.unwrap_or(now_ms), zone: TimeZone::UTC }),
+        allows_partial: false,
         selection: Selection { bucket, into, deletes_extra: true, ..Selection::default() },
         level: WriteLevel::default(),
         nodes: client.node_count(),
@@ -144,7 +145,7 @@ fn follow(lab: &Arc<Lab>, link: &Link) -> Vec<Reported> {
             lab.disk.lose_power();
         }
         if !reported.is_empty() {
-            backup::check(&plain_host(&lab.disk.image()), Path::new(FOLDER)).unwrap();
+            backup::check(&plain_host(&lab.disk.image()), Path::new(FOLDER), false).unwrap();
         }
     }
 }
@@ -156,8 +157,7 @@ fn run_other_commands(lab: &Arc<Lab>, trouble: Trouble, wanted: &Reported) {
     let (host, began_us) = (&lab.host(), lab.state().now_us);
     // The nodes need a moment to notice a wrong clock.
     host.clock.pause(std::time::Duration::from_millis(500));
-    let create = Backup { level: ReadLevel::default(), no_snapshot: false };
-    create.write_file(&mut lab.link().client(host), Path::new("/single")).unwrap();
+    Backup::default().write_file(&mut lab.link().client(host), Path::new("/single")).unwrap();
     check_restore(lab, &lab.disk.image(), "/single", began_us);
     lab.source.with(|simulation| simulation.writer.is_active = false);
     let attempt = || {
@@ -197,7 +197,7 @@ fn failure_of(lab: &Arc<Lab>, link: &Link) -> String {
     outcome.err().map(|cause| *cause.downcast::<String>().unwrap()).unwrap_or_default()
 }
 
-fn add_one(lab: &Arc<Lab>, disk: &Disk, settings: &ContinuousBackup<'_>) -> Result<usize, Failure> {
+fn add_one(lab: &Arc<Lab>, disk: &Disk, settings: &ContinuousBackup<'_>) -> Result<(), Failure> {
     let host = Host { files: Arc::new(disk.clone()), ..lab.host() };
     ContinuousBackup { once: true, ..*settings }.run(&mut lab.link().client(&host), &mut |_| Ok(()))
 }
@@ -255,7 +255,9 @@ fn a_full_disk_is_pruned_even_if_no_state_can_be_written() {
     add_one(&lab, &lab.disk, &ContinuousBackup { keep_ms: 0, ..settings() }).unwrap_err();
     let host = plain_host(&lab.disk.image());
     assert_eq!(points(&host).len(), 1);
-    backup::check(&host, folder).unwrap();
+    let why = backup::check(&host, folder, false).unwrap_err().to_string();
+    assert!(why.contains("later points may be missing"), "{why}");
+    backup::check(&host, folder, true).unwrap();
 }
 
 #[test]
@@ -270,7 +272,7 @@ fn points_have_the_true_time_once_the_clocks_are_corrected() {
 }
 
 #[test]
-fn a_copy_that_ends_early_says_where_and_can_be_continued_but_a_gap_is_an_error() {
+fn a_copy_that_ends_early_fails_unless_that_is_allowed_and_can_be_continued() {
     let (lab, folder) = (Lab::new(1, &[]), Path::new(FOLDER));
     for _ in 0..3 {
         add_one(&lab, &lab.disk, &settings()).unwrap();
@@ -282,13 +284,21 @@ fn a_copy_that_ends_early_says_where_and_can_be_continued_but_a_gap_is_an_error(
         copy
     });
     for copy in [no_start, gap] {
-        let why = backup::check(&plain_host(&copy), folder).unwrap_err().to_string();
+        let why = backup::check(&plain_host(&copy), folder, false).unwrap_err().to_string();
         assert!(why.contains("is missing"), "{why}");
     }
-    backup::check(&lab.machine.host(&no_end), folder).unwrap();
+    let host = lab.machine.host(&no_end);
+    let why = backup::check(&host, folder, false).unwrap_err().to_string();
+    assert!(why.contains("lacks 1 later point"), "{why}");
+    for (at_ms, is_known) in
+        [(None, false), (Some(all[2].time_ms), false), (Some(all[1].time_ms), true)]
+    {
+        assert_eq!(backup::directory::open_at(&host, folder, at_ms, false).is_ok(), is_known);
+    }
+    backup::check(&host, folder, true).unwrap();
     assert!(lab.machine.notes().concat().contains(&all[1].name()));
     add_one(&lab, &no_end, &settings()).unwrap();
-    backup::check(&plain_host(&no_end), folder).unwrap();
+    backup::check(&plain_host(&no_end), folder, false).unwrap();
 }
 
 #[test]
@@ -299,7 +309,7 @@ fn verify_names_the_intact_points_after_a_damaged_chain() {
     }
     let oldest = points(&plain_host(&lab.disk))[0].name();
     lab.disk.put(&format!("{FOLDER}/{oldest}"), b"damaged");
-    let why = backup::check(&lab.machine.host(&lab.disk), folder).unwrap_err().to_string();
+    let why = backup::check(&lab.machine.host(&lab.disk), folder, false).unwrap_err().to_string();
     assert!(why.contains(&oldest), "{why}");
     assert!(lab.machine.notes().concat().contains("intact: 2 restore points"));
 }
@@ -316,16 +326,20 @@ fn a_copy_keeps_the_points_that_were_pruned_while_it_was_made() {
     add_one(&lab, &lab.disk, &ContinuousBackup { keep_ms: 0, ..settings() }).unwrap();
     copy.put(&state, &lab.disk.get(&state).unwrap());
     assert!(!points(&host).contains(&first));
-    assert_eq!(backup::list::list(&host, Path::new(FOLDER)).unwrap()[0].point, first);
-    backup::directory::open_at(&host, Path::new(FOLDER), Some(first.time_ms)).unwrap();
+    assert_eq!(backup::list::list(&host, Path::new(FOLDER)).unwrap().0[0].point, first);
+    backup::directory::open_at(&host, Path::new(FOLDER), Some(first.time_ms), false).unwrap();
 }
 
 #[test]
-fn a_backup_into_a_data_directory_warns() {
+fn a_directory_of_a_node_or_with_a_foreign_file_is_refused_and_left_alone() {
     let lab = Lab::new(1, &[]);
-    lab.disk.put(&format!("{FOLDER}/identity"), b"");
-    add_one(&lab, &lab.disk, &settings()).unwrap();
-    assert!(lab.machine.notes().concat().contains("a node's data directory"));
+    for name in ["identity", "state", "state.next", "point.next"] {
+        let disk = Disk::default();
+        disk.put(&format!("{FOLDER}/{name}"), b"my notes");
+        let before = disk.contents_of(FOLDER);
+        assert!(matches!(add_one(&lab, &disk, &settings()), Err(Failure::Usage(_))), "{name}");
+        assert_eq!(disk.contents_of(FOLDER), before);
+    }
 }
 
 #[test]
@@ -355,7 +369,7 @@ fn a_kill_at_each_file_operation_leaves_a_directory_that_verifies_and_goes_on() 
             let files = disk.contents_of(FOLDER);
             if !seen.contains(&files) {
                 seen.push(files);
-                backup::check(&plain_host(&disk), Path::new(FOLDER)).unwrap();
+                backup::check(&plain_host(&disk), Path::new(FOLDER), false).unwrap();
                 let began_us = lab.state().now_us;
                 add_one(&lab, &disk, &lasting).unwrap();
                 assert!(!points(&plain_host(&disk)).pop().unwrap().is_full);

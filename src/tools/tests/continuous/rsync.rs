@@ -30,7 +30,7 @@ impl Rsync {
         }
         if let Some(name) = &self.last {
             let host = plain_host(&self.copy);
-            let contents = backup::check(&host, Path::new(FOLDER)).expect("a copy verifies");
+            let contents = backup::check(&host, Path::new(FOLDER), true).expect("a copy verifies");
             let last = points(&host).pop().unwrap();
             assert_eq!((&last.name(), last.time_ms), (name, contents.header.started_ms));
         }
