@@ -35,7 +35,7 @@ segments() { # with data, in both directions
 
 generate() { # generate OPTION...: requests per second
     "$PEERAGE" bench throughput "${ports[@]/#/--addr=127.0.0.1:}" --protocols resp --output jsonl \
-        "$@" >"$work/load" 2>"$work/load.log" || fail "$(cat "$work/load.log")"
+        --replace "$@" >"$work/load" 2>"$work/load.log" || fail "$(cat "$work/load.log")"
     grep -q '"failed":0\b' "$work/load" || fail "requests failed: $(cat "$work/load.log")"
     grep -o '"ops_per_s":[0-9]*' "$work/load" | cut -d: -f2
 }

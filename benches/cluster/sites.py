@@ -123,6 +123,7 @@ def p99s(cluster: Cluster, clients: int) -> dict[str, float]:
     bench = [PEERAGE, "bench", "throughput", "--operations", "set,get", "--protocols", "resp"]
     bench += ["--sizes", "10000", "--clients", str(clients), "--seconds", str(RUN_SECONDS)]
     bench += ["--addr", ",".join(node.addr for node in cluster.sites[0]), "--output", "jsonl"]
+    bench += ["--replace"]
     lines = b"".join(subprocess.check_output(bench, stderr=subprocess.DEVNULL) for _ in range(3))
     rows = [json.loads(line) for line in lines.splitlines()]
     assert not any(row["failed"] for row in rows), rows

@@ -1,6 +1,5 @@
 //! The flags for connections and consistency levels, and the clients that they describe.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -10,9 +9,9 @@ use peerage_core::api;
 
 use super::credentials::token;
 use super::failure::Failure;
-use super::host::{CredentialFile, Sockets};
+use super::host::{self, CredentialFile, SessionFile, Sockets};
 use super::output::Format;
-use super::settings::{home, text_file, units};
+use super::settings::{home, units};
 pub(crate) use crate::tools::client::Client;
 use crate::tools::client::{ReadLevel, WriteLevel, parse_addr};
 
@@ -113,13 +112,9 @@ impl ClientFlags {
             client.library = client.library.with_bucket(bucket);
         }
         if let Some(file) = &self.session_file {
-            let session = match text_file::read(file, text_file::STATE_BYTES_MAX) {
-                Ok(session) => session,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-                Err(error) => return Err(Failure::Usage(format!("{}: {error}", file.display()))),
-            };
-            client.library = client.library.with_session(session.trim());
-            client.session_file = Some(file.clone());
+            let file = SessionFile::open(host::system(), file)?;
+            client.library = client.library.with_session(file.session());
+            client.session_file = Some(file);
         }
         Ok(client)
     }

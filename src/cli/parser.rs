@@ -1,7 +1,8 @@
 //! Parses arguments, with the habits that all commands share: `--host` and `--port` wherever there
-//! is `--addr`, and the words of a choice in either case.
+//! is `--addr`, the words of a choice in either case, and no URL in place of a path.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::builder::{NonEmptyStringValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -10,6 +11,7 @@ use clap::{Arg, ArgMatches, Command, Error, FromArgMatches};
 use peerage_core::config::Config;
 
 use super::{search, short_help};
+use crate::tools::output_file::refuse_url;
 use crate::tools::redaction::{redact, redact_address};
 
 /// Builds the tree of all commands. A command that needs the tree is given this, so that it does
@@ -31,6 +33,7 @@ impl Grammar {
             args.insert(end, format!("--addr={addr}").into());
             matches = self.matches_of(self.definition(), &args)?;
         }
+        refuse_urls(innermost(&matches).1)?;
         T::from_arg_matches_mut(&mut matches)
     }
 
@@ -152,4 +155,11 @@ fn host_and_port(options: &ArgMatches) -> Result<Option<String>, Error> {
         return Ok(Some(format!("{host}:{port}")));
     };
     Err(Error::raw(ErrorKind::ArgumentConflict, why))
+}
+
+/// This is no value parser, because their errors quote the value, which may hold a password.
+fn refuse_urls(options: &ArgMatches) -> Result<(), Error> {
+    let paths = options.ids().filter_map(|id| options.try_get_many::<PathBuf>(id.as_str()).ok()?);
+    let checked = paths.flatten().try_for_each(|path| refuse_url(path));
+    checked.map_err(|why| Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
 }

@@ -1,11 +1,14 @@
 //! Free ports and temporary directories for short-lived local nodes.
 
-use std::fs;
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use super::failure::Failure;
+use super::host;
+use crate::tools::output_file::{self, cannot_create};
 
 /// Offset from a node's client port to its cluster port.
 const CLUSTER_PORT_OFFSET: u16 = 1_000;
@@ -19,24 +22,25 @@ pub(crate) struct Directory {
 impl Directory {
     /// Creates the requested directory, or else a temporary one named after `command`.
     pub(crate) fn new(asked: Option<&Path>, command: &str) -> Result<Self, Failure> {
-        let failed = |path: &Path, error: &io::Error| {
-            Failure::Failed(format!("cannot create {}: {error}", path.display()))
-        };
-        if let Some(path) = asked {
-            fs::create_dir_all(path).map_err(|error| failed(path, &error))?;
-            return Ok(Self { path: path.to_path_buf(), is_scratch: false });
-        }
-        let process = std::process::id();
-        let mut attempt = 0_u32;
+        let Some(path) = asked else { return Self::unused(None, command) };
+        output_file::create_folder(&host::system(), path)?;
+        Ok(Self { path: path.to_path_buf(), is_scratch: false })
+    }
+
+    /// Creates a private directory that did not exist. It is temporary unless `parent` is given.
+    pub(crate) fn unused(parent: Option<&Path>, command: &str) -> Result<Self, Failure> {
+        parent.map_or(Ok(()), |parent| output_file::create_folder(&host::system(), parent))?;
+        let folder = parent.map_or_else(std::env::temp_dir, Path::to_path_buf);
+        let (process, mut attempt) = (std::process::id(), 0_u32);
         loop {
-            let path = std::env::temp_dir().join(format!("peerage-{command}-{process}-{attempt}"));
-            match fs::create_dir(&path) {
-                Ok(()) => return Ok(Self { path, is_scratch: true }),
-                // Left behind by an earlier process with the same pid.
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists && attempt < 100 => {
+            let path = folder.join(format!("peerage-{command}-{process}-{attempt}"));
+            match DirBuilder::new().mode(0o700).create(&path) {
+                Ok(()) => return Ok(Self { path, is_scratch: parent.is_none() }),
+                // Left behind by this process, or by an earlier one with the same pid.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists && attempt < 1_000 => {
                     attempt += 1;
                 }
-                Err(error) => return Err(failed(&path, &error)),
+                Err(error) => return Err(cannot_create(&path, &error)),
             }
         }
     }
@@ -58,6 +62,11 @@ impl Directory {
             eprintln!("peerage: cannot remove {}: {error}", self.path.display());
         }
     }
+}
+
+/// Opens the log of a child process, which lies in an unused [`Directory`].
+pub(crate) fn open_log(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).open(path)
 }
 
 /// Client and cluster port pairs: consecutive from `first`, or free ports if `first` is 0.

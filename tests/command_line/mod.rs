@@ -3,5 +3,6 @@
 mod arguments;
 mod data_commands;
 mod dev_prompt;
+mod output_files;
 mod settings;
 mod usability;

@@ -67,3 +67,13 @@ class Fetch(Case):
             interrupted.kill()
         cli(*words, env={"HF_ENDPOINT": f"http://{mirror}"}, code=1)
         self.assertEqual(os.listdir(folder), ["notes.1.part"])
+
+    def test_the_files_of_another_model_are_replaced_only_when_asked(self):
+        (mirror, requests), folder = self.stand_in(), self.folder / "c"
+        folder.mkdir()
+        (folder / "tokenizer.json").write_text("{}")
+        words, env = ["model", "fetch", "--model-dir", folder], {"HF_ENDPOINT": f"http://{mirror}"}
+        self.assertIn("--replace", cli(*words, env=env, code=2))
+        self.assertEqual(requests, [])
+        self.assertIn("cannot download", cli(*words, "--replace", env=env, code=1))
+        self.assertEqual((folder / "tokenizer.json").read_text(), "{}")

@@ -70,7 +70,7 @@ class Init(Case):
 
 class Record(Case):
     @contextmanager
-    def recording(self, node, file, *flags):
+    def recording(self, node, file, *flags, code=0):
         command = [PEERAGE, "sim", "init", file, "--addr", node.addr, "--record", "2m", *flags]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as recorder:
             try:
@@ -79,7 +79,7 @@ class Record(Case):
             finally:
                 recorder.send_signal(signal.SIGINT)
             said = recorder.stderr.read()
-        self.assertEqual(recorder.returncode, 0, said)
+        self.assertEqual(recorder.returncode, code, said)
 
     def replay(self, *words):
         return json.loads(cli("sim", "run", *words, "-o", "json"))["clients"]
@@ -122,7 +122,7 @@ class Record(Case):
         self.assertEqual(*(it.with_suffix(".keys").read_text() for it in (file, again)))
         self.assertIn("exists", nodes[0].cli("sim", "init", file, "--record", "30m", code=2))
 
-        with self.recording(nodes[0], file := self.folder / "broken.toml", "--keep-values"):
+        with self.recording(nodes[0], file := self.folder / "broken.toml", "--keep-values", code=1):
             one.call("SET", "k", "private")
             nodes[1].kill()
         seen = self.replay(file)

@@ -54,7 +54,7 @@ enum What {
         /// Print the plan of a conversion and change nothing
         #[arg(long, requires = "single_partition")]
         dry_run: bool,
-        /// Do not ask on a terminal before a conversion
+        /// Do not ask before a conversion; a script needs this only if siblings would be dropped
         #[arg(long, short)]
         yes: bool,
     },
@@ -164,7 +164,9 @@ impl BucketCommand {
                 change.run("BUCKET_CREATE")
             }
             What::Set { change, dry_run, yes } => {
-                change.set(Consent::of(*dry_run, *yes || !io::stdin().is_terminal()))
+                let consent = Consent::of(*dry_run, *yes);
+                let is_script = consent == Consent::Ask && !io::stdin().is_terminal();
+                change.set(if is_script { Consent::Implied } else { consent })
             }
             What::Cancel { name, client } => conversion::cancel(client, name),
             What::Remove(removal) => removal.run(),

@@ -1,6 +1,6 @@
 //! Benchmark nodes: child processes of this binary, with data in a temporary directory.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::{interval, timeout};
 
 use super::TICK;
 use crate::cli::failure::Failure;
-use crate::cli::scratch::{Directory, ports};
+use crate::cli::scratch::{Directory, open_log, ports};
 
 /// Timeout for the nodes to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -29,7 +29,8 @@ pub(crate) struct NodeFlags {
     #[arg(long, value_name = "MODE", default_value = "always")]
     #[arg(value_parser = ["always", "interval", "os"])]
     durability: String,
-    /// Data directory of the nodes [default: a temporary directory, removed on exit]
+    /// Keep the nodes' data in a new folder in this directory [default: a temporary one, removed on
+    /// exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -58,7 +59,7 @@ impl Nodes {
     /// Starts `count` nodes and waits until all are ready.
     pub(crate) async fn start(count: usize, flags: &NodeFlags) -> Result<Self, Failure> {
         let ports = ports(0, count)?;
-        let directory = Directory::new(flags.data_dir.as_deref(), "bench")?;
+        let directory = Directory::unused(flags.data_dir.as_deref(), "bench")?;
         let nodes = (0..count).map(|index| Process::new(index, &ports, flags, &directory));
         let mut nodes = Self { nodes: nodes.collect(), directory };
         for index in 0..count {
@@ -101,7 +102,7 @@ impl Nodes {
                 command.env_remove(name);
             }
         }
-        let log = File::options().create(true).append(true).open(&node.log).map_err(failed)?;
+        let log = open_log(&node.log).map_err(failed)?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         node.child = Some(command.spawn().map_err(failed)?);
         Ok(())

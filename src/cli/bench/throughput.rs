@@ -16,6 +16,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use peerage_client::{Call, Client, Kind};
 use tokio::time::interval;
 
 use super::nodes::{NodeFlags, Nodes};
@@ -25,12 +26,14 @@ use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
 use crate::load::{self, Count, Json, Mix, Plan, Resp, Tally, Wire};
-use crate::tools::client::parse_addr;
+use crate::tools::client::{failure, parse_addr};
 
 /// Pipeline depth while preloading keys.
 const FILL_PIPELINE: usize = 64;
 /// Timeout for preloading.
 const FILL_WITHIN: Duration = Duration::from_mins(10);
+/// Timeout for counting the keys of a running cluster.
+const COUNT_WITHIN: Duration = Duration::from_mins(1);
 /// Size of the key space when no keys are preloaded.
 const UNFILLED_KEYS: u64 = 1_000_000;
 /// Seed for key selection, the same in every run.
@@ -40,7 +43,8 @@ const SEED: u64 = 1;
 #[derive(Args, Debug)]
 #[command(after_long_help = "\
 Without --addr, the benchmark starts temporary nodes for each size and removes them afterwards. With
---addr, it measures the given nodes as they are; the keys that it adds are not removed.
+--addr, it measures the given nodes as they are; the keys that it adds are not removed. They begin
+with key:0 or {key:0, and a cluster that already has such keys needs --replace.
 
 Each connection sends --pipeline requests, waits for all replies, and repeats. SERVER_CPU_US is the
 CPU time per operation across all nodes, if the operating system reports it. GENERATOR is the CPU
@@ -55,6 +59,9 @@ pub(crate) struct Throughput {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_addr)]
     #[arg(conflicts_with_all = ["nodes", "shards", "durability", "data_dir"])]
     addr: Vec<String>,
+    /// With --addr, overwrite keys that have the benchmark's names, such as those of an earlier run
+    #[arg(long, requires = "addr")]
+    replace: bool,
     /// Number of nodes to start
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -147,6 +154,9 @@ struct Measured {
 
 impl Throughput {
     pub(crate) async fn run(&self) -> Result<(), Failure> {
+        if !self.addr.is_empty() && !self.replace {
+            self.refuse_existing_keys().await?;
+        }
         let runs = self.sizes.len() * self.operations.len() * self.protocols.len();
         let length_ms = runs as u64 * self.seconds * 1_000;
         let progress = Progress::of("bench", "requests", Some(length_ms));
@@ -187,6 +197,29 @@ impl Throughput {
             None => Ok(()),
             Some(why) => Err(Failure::Failed(format!("no request succeeded: {why}"))),
         }
+    }
+
+    /// Fails if the running cluster has a key that the benchmark might overwrite.
+    async fn refuse_existing_keys(&self) -> Result<(), Failure> {
+        let only_reads = self.operations.iter().all(|it| *it == Operation::Get);
+        if only_reads && self.sizes.iter().all(|&keys| keys == 0) {
+            return Ok(());
+        }
+        let last = load::key(self.sizes.iter().copied().fold(UNFILLED_KEYS, u64::max) - 1);
+        let common = last.bytes().zip(load::key(0).bytes()).take_while(|(a, b)| a == b).count();
+        let mut client = Client::new(&self.addr).with_timeout(COUNT_WITHIN);
+        for prefix in [last[..common].to_owned(), format!("{{{}", &last[..common])] {
+            let answer = client.call(&Call::read("COUNT").text("prefix", &prefix)).await;
+            let answer = answer.map_err(|error| failure(&error, Kind::Read))?;
+            if let Some(count @ 1..) = answer.number("count") {
+                return Err(Failure::Usage(format!(
+                    "the benchmark writes keys with the prefix {prefix}, and the cluster has {} \
+                     with it; nothing was written. Add --replace to overwrite them",
+                    counted(count, "key")
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn fill(&self, addrs: &[String], keys: u64, progress: &Progress) -> Result<(), Failure> {

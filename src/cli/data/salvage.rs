@@ -77,9 +77,9 @@ impl Salvage {
         let mut printer =
             Printer::new(self.client.format(), &["expected", "copied"], io::stdout().lock());
         let row = [Cell::Number(expected), Cell::Number(copied)];
-        printer.row(&row).and_then(|()| printer.end()).map_err(Failure::output)?;
+        let shown = printer.row(&row).and_then(|()| printer.end());
         if copied == expected {
-            return Ok(());
+            return shown.map(drop).map_err(Failure::output);
         }
         Err(Failure::Damaged(format!(
             "the copy was written, but has {copied} elements instead of {expected}"

@@ -2,11 +2,12 @@
 //!
 //! The clock and randomness are here. `files` has the file system, `sockets` the connection to the
 //! nodes, `network` and `tls` those to other servers, and `terminal` the reports. `credentials`
-//! reads a token or CAs again when their file changes.
+//! reads a token or CAs again when their file changes, and `session` keeps the session file.
 
 mod credentials;
 mod files;
 mod network;
+mod session;
 mod sockets;
 mod terminal;
 pub(super) mod tls;
@@ -21,6 +22,7 @@ use tokio::time::Instant;
 
 use crate::tools::host::{Clock, Host, Random};
 pub(crate) use credentials::CredentialFile;
+pub(crate) use session::SessionFile;
 pub(crate) use sockets::Sockets;
 
 /// The host of this process.

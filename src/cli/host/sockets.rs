@@ -1,14 +1,12 @@
 //! Reaches nodes with the Rust client, on an event loop of its own.
 
-use std::fs;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use peerage_client as client;
 use peerage_client::{Answer, Call, ClientExt, Error};
 use tokio::runtime::Runtime;
 
-use super::CredentialFile;
+use super::{CredentialFile, SessionFile};
 use crate::cli::failure::Failure;
 use crate::cli::process;
 use crate::tools::client::{Client, Nodes};
@@ -18,8 +16,7 @@ pub(crate) struct Sockets {
     runtime: Runtime,
     pub(crate) library: client::Client,
     has_timeout: bool,
-    /// File that persists the session token.
-    pub(crate) session_file: Option<PathBuf>,
+    pub(crate) session_file: Option<SessionFile>,
     pub(crate) credentials: Vec<CredentialFile>,
 }
 
@@ -111,14 +108,9 @@ impl Nodes for Sockets {
         if !others.is_empty() {
             self.library.join_sessions(others.into_iter());
         }
-        let (Some(file), Some(session)) = (&self.session_file, self.library.session()) else {
-            return Ok(());
-        };
-        fs::write(file, session).map_err(|error| {
-            let file = file.display();
-            Failure::Failed(format!(
-                "the request succeeded, but the session could not be saved to {file}: {error}"
-            ))
+        let Some(file) = &mut self.session_file else { return Ok(()) };
+        file.save(&mut self.library).map_err(|why| {
+            Failure::Failed(format!("the request succeeded, but the session was not saved: {why}"))
         })
     }
 }

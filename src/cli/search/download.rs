@@ -1,7 +1,7 @@
 //! Downloads the embedding model from its publisher. A file gets its name only after its checksum
 //! has been verified, so a node never loads half of one.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,9 @@ use ureq::tls::{RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Proxy};
 
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::output::progress::Progress;
+use crate::tools::output_file::{self, Draft, Kind, PUBLIC, Replace};
 
 const ENDPOINT: &str = "https://huggingface.co";
 const REPOSITORY: &str = "sentence-transformers/all-MiniLM-L6-v2";
@@ -31,60 +33,50 @@ const FILES: [(&str, u64, &str); 3] = [
 /// How long the server may be silent.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
+/// A file with a wrong checksum may be damaged, or belong to another model.
+const MODEL_FILE: Kind = Kind {
+    name: "an intact file of this model",
+    matches: |_| false,
+    mode: PUBLIC,
+    is_shared: false,
+};
+
 /// Downloads the files that `folder` lacks or holds damaged.
-pub(super) fn fetch(folder: &Path) -> Result<(), Failure> {
+pub(super) fn fetch(folder: &Path, replace: Replace) -> Result<(), Failure> {
     let endpoint = std::env::var("HF_ENDPOINT").ok().filter(|endpoint| !endpoint.is_empty());
     let endpoint = endpoint.as_deref().unwrap_or(ENDPOINT).trim_end_matches('/');
-    let unwritable =
-        |error| Failure::Failed(format!("cannot write to {}: {error}", folder.display()));
-    fs::create_dir_all(folder).map_err(unwritable)?;
-    // The lock makes a second run wait, so drafts are those of runs that were interrupted.
-    let lock = File::open(folder).and_then(|lock| lock.lock().map(|()| lock));
-    if lock.is_ok() {
-        remove_drafts(folder).map_err(unwritable)?;
+    let host = &host::system();
+    output_file::create_public_folder(host, folder)?;
+    // With this lock a second run waits for the first, instead of failing.
+    let _lock = File::open(folder).and_then(|lock| lock.lock().map(|()| lock));
+    let mut missing = FILES.to_vec();
+    missing.retain(|(name, _, checksum)| {
+        let present = File::open(folder.join(name)).and_then(|file| copy(file, io::sink(), |_| ()));
+        !present.is_ok_and(|present| present == *checksum)
+    });
+    for (name, ..) in &missing {
+        output_file::check(host, &folder.join(name), &MODEL_FILE, replace)?;
     }
-    for (name, length, checksum) in FILES {
-        let path = folder.join(name);
-        let present = File::open(&path).and_then(|file| copy(file, io::sink(), |_| ()));
-        if present.is_ok_and(|present| present == checksum) {
-            continue;
-        }
-        let draft = folder.join(format!("{name}.{}.part", std::process::id()));
+    for (name, length, checksum) in missing {
+        let draft = Draft::begin(host, &folder.join(name), &MODEL_FILE, replace)?;
         let urls =
             REVISIONS.map(|revision| format!("{endpoint}/{REPOSITORY}/resolve/{revision}/{name}"));
         let agent = agent(super::proxy::for_url(endpoint)?);
         let progress = Progress::of(name, "bytes", Some(length));
-        let received = download(&agent, &urls, (&draft, length), &progress);
+        let received = download(&agent, &urls, length, draft.file(), &progress);
         progress.finish();
         let why = match received {
             Ok(received) if received == checksum => {
-                fs::rename(&draft, path).map_err(unwritable)?;
+                draft.commit()?;
                 continue;
             }
             Ok(received) => format!("its SHA-256 is {received} instead of {checksum}"),
             Err(error) => error.to_string(),
         };
-        // It may never have been created.
-        let _ = fs::remove_file(draft);
         return Err(Failure::Failed(format!(
             "cannot download {name} from {endpoint}: {why}. The file was not installed; run the \
              command again, or set HF_ENDPOINT to a mirror"
         )));
-    }
-    Ok(())
-}
-
-fn remove_drafts(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let parts = name.strip_suffix(".part").and_then(|rest| rest.rsplit_once('.'));
-        if let Some((name, process)) = parts
-            && FILES.iter().any(|file| file.0 == name)
-            && process.parse::<u32>().is_ok()
-        {
-            fs::remove_file(&path)?;
-        }
     }
     Ok(())
 }
@@ -103,11 +95,12 @@ fn agent(proxy: Option<Proxy>) -> Agent {
     config.build().into()
 }
 
-/// Writes the body of the first URL that has one to `path`, and returns its checksum.
+/// Writes the body of the first URL that has one, and returns its checksum.
 fn download(
     agent: &Agent,
     [pinned, branch]: &[String; 2],
-    (path, length): (&Path, u64),
+    length: u64,
+    out: impl Write,
     progress: &Progress,
 ) -> io::Result<String> {
     let response = match agent.get(pinned).call() {
@@ -116,9 +109,7 @@ fn download(
     };
     // One byte too many is enough to fail the checksum.
     let body = response.map_err(io::Error::other)?.into_body().into_reader().take(length + 1);
-    let file = File::create(path)?;
-    let checksum = copy(body, &file, |bytes| progress.advance(bytes, bytes))?;
-    file.sync_all().map(|()| checksum)
+    copy(body, out, |bytes| progress.advance(bytes, bytes))
 }
 
 /// Copies a stream, and returns its SHA-256 in hexadecimal.

@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use crate::cli::failure::Failure;
 use crate::cli::settings::home;
+use crate::tools::output_file::Replace;
 
 /// The setting of `serve` that names the model. Given as a flag, as a variable or in the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
@@ -42,6 +43,9 @@ enum Action {
         #[arg(long, value_name = "DIR", env = "PEERAGE_MODEL_DIR", hide_env_values = true)]
         #[arg(value_parser = home::parser())]
         model_dir: Option<PathBuf>,
+        /// Replace the files in --model-dir that are damaged, or belong to another model
+        #[arg(long)]
+        replace: bool,
     },
 }
 
@@ -57,9 +61,10 @@ impl SearchSettings {
 
 impl ModelCommand {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        let Action::Fetch { model_dir } = &self.action;
+        let Action::Fetch { model_dir, replace } = &self.action;
         let folder = model_dir.clone().unwrap_or_else(default_model_dir);
-        super::download::fetch(&folder)?;
+        // The default folder holds nothing but this model.
+        super::download::fetch(&folder, Replace::from_flag(*replace || model_dir.is_none()))?;
         writeln!(io::stdout(), "{}", folder.display()).map_err(Failure::output)
     }
 }

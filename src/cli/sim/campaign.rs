@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,10 +21,19 @@ use super::source::Source;
 use super::summary::Ran;
 use super::{many, shrink, verdict};
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
+use crate::tools::host::{Access, File};
+use crate::tools::output_file::{self, Kind, PRIVATE, Replace};
 
 const RECORD: &str = "campaign.json";
+const RECORD_KIND: Kind = Kind {
+    name: "the record of a campaign",
+    matches: |start| start.starts_with(b"{\"fingerprint\":"),
+    mode: PRIVATE,
+    is_shared: false,
+};
 const SEEDS_DEFAULT: u64 = 5_000;
 /// The seeds of one invariant that the summary names.
 const NAMED_SEEDS_MAX: usize = 5;
@@ -89,14 +98,12 @@ impl Campaign<'_> {
         if self.directory.is_file() {
             return Err(self.unusable("it is a file, and not a directory"));
         }
-        let lock = fs::create_dir_all(self.directory)
-            .and_then(|()| File::create(self.directory.join("lock")))
-            .map_err(|error| self.unusable(error))?;
-        match lock.try_lock() {
-            Ok(()) => Ok(lock),
-            Err(fs::TryLockError::WouldBlock) => Err(self.unusable("it is already running")),
-            Err(fs::TryLockError::Error(error)) => Err(self.unusable(error)),
-        }
+        let host = host::system();
+        output_file::create_public_folder(&host, self.directory)?;
+        host.files.open(&self.directory.join("lock"), Access::Lock).map_err(|error| {
+            let is_busy = error.kind() == io::ErrorKind::WouldBlock;
+            if is_busy { self.unusable("it is already running") } else { self.unusable(error) }
+        })
     }
 
     fn open(&self) -> Result<Record, Failure> {
@@ -177,7 +184,8 @@ impl Campaign<'_> {
         match shrunk {
             _ if stop.load(Ordering::Relaxed) => {}
             Ok(Some(shrunk)) => {
-                self.replace(&name, &shrink::heading(&self.source.command("run", seed), &shrunk))?;
+                let text = shrink::heading(&self.source.command("run", seed), &shrunk);
+                self.write(&name, &shrink::SHRUNK, &text)?;
                 eprintln!("peerage: seed {seed} is shrunk to {}", path.display());
             }
             Ok(None) | Err(_) => eprintln!("peerage: seed {seed} cannot be shrunk"),
@@ -186,16 +194,13 @@ impl Campaign<'_> {
     }
 
     fn save(&self, record: &Record) -> Result<(), Failure> {
-        self.replace(RECORD, &record.json())
+        self.write(RECORD, &RECORD_KIND, &record.json())
     }
 
-    /// A crash leaves the old file or the new one.
-    fn replace(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let next = self.directory.join("next");
-        File::create(&next)
-            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_data()))
-            .and_then(|()| fs::rename(&next, self.directory.join(name)))
-            .map_err(|error| self.unusable(error))
+    fn write(&self, name: &str, kind: &Kind, text: &str) -> Result<(), Failure> {
+        let path = self.directory.join(name);
+        output_file::write(&host::system(), &path, kind, Replace::OwnKindOnly, text.as_bytes())
+            .map_err(|why| self.unusable(why))
     }
 
     fn unusable(&self, why: impl Display) -> Failure {

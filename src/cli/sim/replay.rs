@@ -1,6 +1,6 @@
 //! `sim replay`: checks determinism by running a scenario twice and reporting any difference.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use peerage_sim::rehearsal::Keep;
@@ -10,6 +10,11 @@ use super::run::print;
 use super::source::SourceFlags;
 use super::verdict;
 use crate::cli::failure::Failure;
+use crate::cli::host;
+use crate::tools::output_file::{self, Kind, PRIVATE, Replace};
+
+const EVENTS: Kind =
+    Kind { name: "a list of events", matches: is_events, mode: PRIVATE, is_shared: false };
 
 /// Arguments of `sim replay`.
 #[derive(Args, Debug)]
@@ -34,12 +39,17 @@ pub(super) struct Replay {
     /// Write every event of the run to this file, one per line
     #[arg(long, value_name = "FILE")]
     events: Option<PathBuf>,
+    /// Replace the file even if it is not such a list of events
+    #[arg(long, requires = "events")]
+    replace: bool,
 }
 
 impl Replay {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let expected = self.expect_hash.as_deref().map(parse_hash).transpose()?;
         let source = self.source.read()?;
+        let (host, replace) = (&host::system(), Replace::from_flag(self.replace));
+        self.events.iter().try_for_each(|path| output_file::check(host, path, &EVENTS, replace))?;
         // The events of a user's workload might not fit into memory; the hash covers them all.
         let keep = if source.uses_redis() && self.events.is_none() {
             Keep::Nothing
@@ -56,7 +66,8 @@ impl Replay {
             return Err(Failure::Failed(difference(&one, &other, at)));
         }
         if let Some(path) = &self.events {
-            write_events(path, &one)?;
+            let lines = one.trace.events().iter().map(|event| line(event) + "\n");
+            output_file::write(host, path, &EVENTS, replace, lines.collect::<String>().as_bytes())?;
         }
         let hash = one.trace.hash();
         print(&format!("{}twice the same: {hash:032x}\n", verdict::text(&source, &one)))?;
@@ -75,10 +86,14 @@ fn parse_hash(text: &str) -> Result<u128, Failure> {
     })
 }
 
-fn write_events(path: &Path, outcome: &Outcome) -> Result<(), Failure> {
-    let lines = outcome.trace.events().iter().flat_map(|event| [line(event), String::from("\n")]);
-    std::fs::write(path, lines.collect::<String>())
-        .map_err(|error| Failure::Usage(format!("cannot write {}: {error}", path.display())))
+/// Whether each line begins as [`line`] writes it. The last one may be cut off.
+fn is_events(start: &[u8]) -> bool {
+    let is_event = |line: &str| {
+        let parts = line.split_once(" us ");
+        parts.is_some_and(|(time, rest)| time.parse::<u64>().is_ok() && rest.contains(": "))
+    };
+    let text = String::from_utf8_lossy(start);
+    text.rsplit_once('\n').is_some_and(|(whole, _)| whole.lines().all(is_event))
 }
 
 /// Formats an event as one line.

@@ -128,6 +128,7 @@ impl Run {
     }
 
     fn run_one(&self, source: &Source) -> Result<(), Failure> {
+        self.reports.check()?;
         let scenario = source.scenario(self.seed);
         let (name, seed) = (scenario.name.clone(), scenario.options.seed);
         let outcome = match source.attempt(self.seed, self.reports.keep())? {

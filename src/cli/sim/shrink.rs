@@ -14,11 +14,22 @@ use super::many;
 use super::run::print;
 use super::source::{self, Source, SourceFlags};
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::output::progress::Progress;
 use crate::cli::output::text::counted;
+use crate::tools::output_file::{self, Kind, PUBLIC, Replace};
 
 /// Default directory for minimised scenarios.
 const REGRESSIONS: &str = "simulations/regressions";
+
+const HEADING: &str = "# Shrunk from: ";
+
+pub(super) const SHRUNK: Kind = Kind {
+    name: "a shrunk scenario",
+    matches: |start| start.starts_with(HEADING.as_bytes()),
+    mode: PUBLIC,
+    is_shared: false,
+};
 
 /// A failing seed, the name of its scenario, and the minimised scenario.
 type Found = (u64, String, Shrunk);
@@ -57,6 +68,9 @@ pub(super) struct Shrink {
     /// Output file [default: simulations/regressions/NAME.toml]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
+    /// Replace the file even if it is not a shrunk scenario
+    #[arg(long)]
+    replace: bool,
 }
 
 impl Shrink {
@@ -67,6 +81,8 @@ impl Shrink {
                 "a run with Redis commands cannot be shrunk; `sim run --html` shows each request";
             return Err(Failure::Usage(text.into()));
         }
+        let (host, replace) = (&host::system(), Replace::from_flag(self.replace));
+        self.to.iter().try_for_each(|path| output_file::check(host, path, &SHRUNK, replace))?;
         let seeds = match self.seeds {
             Some(count) => (self.from..self.from.saturating_add(count)).map(Some).collect(),
             None => vec![self.seed],
@@ -81,7 +97,11 @@ impl Shrink {
             return print(&format!("held: {which}: nothing to shrink\n"));
         };
         let path = self.to.clone().unwrap_or_else(|| default_path(&name));
-        write(&path, &heading(&source.command("run", seed), &shrunk))?;
+        if let Some(folder) = path.parent().filter(|folder| folder.starts_with(REGRESSIONS)) {
+            output_file::create_public_folder(host, folder)?;
+        }
+        let text = heading(&source.command("run", seed), &shrunk);
+        output_file::write(host, &path, &SHRUNK, replace, text.as_bytes())?;
         let (left, file) = (shrunk.progress, path.display());
         print(&format!(
             "VIOLATED: {}\n  shrunk to {}, {} and {} in {}\n  written to {file}\n  again: peerage \
@@ -158,7 +178,7 @@ pub(super) fn smaller(
 
 /// The file's contents: a comment with the origin and the violation, then the scenario.
 pub(super) fn heading(command: &str, shrunk: &Shrunk) -> String {
-    let mut text = format!("# Shrunk from: {command}\n# Violated: ");
+    let mut text = format!("{HEADING}{command}\n# Violated: ");
     let mut columns = 9;
     for word in shrunk.violation.to_string().split_whitespace() {
         if columns + word.chars().count() >= 100 {
@@ -180,14 +200,6 @@ pub(super) fn file_name(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' };
     let name: String = name.chars().map(plain).collect();
     format!("{}.toml", name.trim_matches('_'))
-}
-
-fn write(path: &PathBuf, text: &str) -> Result<(), Failure> {
-    let cannot = |error| Failure::Usage(format!("cannot write {}: {error}", path.display()));
-    if let Some(folder) = path.parent().filter(|folder| folder.starts_with(REGRESSIONS)) {
-        std::fs::create_dir_all(folder).map_err(cannot)?;
-    }
-    std::fs::write(path, text).map_err(cannot)
 }
 
 #[cfg(test)]

@@ -16,8 +16,10 @@ use peerage_sim::strength::{self, Measured};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::output::text::counted;
 use crate::cli::output::{Cell, Format, Printer};
+use crate::tools::output_file::{self, Kind, PRIVATE, Replace};
 
 /// Seeds that a bug runs between checkpoints.
 const SEEDS_AT_ONCE: u64 = 5;
@@ -25,6 +27,13 @@ const SEEDS_AT_ONCE: u64 = 5;
 const HOW_TO_BUILD: &str = "\
 this build has no planted bugs to measure; nothing was run. Use a build that has them:
   cargo run --release --features planted-bugs -- sim strength";
+
+const STATE: Kind = Kind {
+    name: "the state of a measurement",
+    matches: |start| start.starts_with(b"{\n  \"mix\":"),
+    mode: PRIVATE,
+    is_shared: false,
+};
 
 /// Arguments of `sim strength`.
 #[derive(Args, Debug)]
@@ -72,7 +81,7 @@ struct Work<'a> {
     state: State,
     busy: BTreeSet<AnyBug>,
     /// Why the state could not be saved.
-    failed: Option<io::Error>,
+    failed: Option<Failure>,
 }
 
 impl Strength {
@@ -216,12 +225,9 @@ fn load(path: &Path) -> Result<State, Failure> {
     }
 }
 
-/// Writes a temporary file and renames it, so that a crash cannot leave a partial state file.
-fn save(path: &Path, state: &State) -> io::Result<()> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".new");
-    fs::write(&beside, serde_json::to_vec_pretty(state)?)?;
-    fs::rename(&beside, path)
+fn save(path: &Path, state: &State) -> Result<(), Failure> {
+    let text = serde_json::to_vec_pretty(state).expect("names and numbers can be written as JSON");
+    output_file::write(&host::system(), path, &STATE, Replace::OwnKindOnly, &text)
 }
 
 fn bug(name: &str) -> Result<AnyBug, String> {

@@ -14,10 +14,29 @@ use serde_json::json;
 use super::source::Source;
 use super::{account, clients};
 use crate::cli::failure::Failure;
+use crate::cli::host;
 use crate::cli::output::text::counted;
+use crate::tools::output_file::{self, Kind, PRIVATE, Replace};
 
 /// Maximum number of violations to show; later ones usually follow from the first.
 const SHOWN_MAX: usize = 5;
+
+/// Reports are private, because those of recorded traffic show its keys.
+const HTML: Kind = Kind {
+    name: "the page of a simulation",
+    matches: |start| String::from_utf8_lossy(start).contains("\n<title>Peerage simulation: "),
+    mode: PRIVATE,
+    is_shared: false,
+};
+const JSON: Kind = Kind {
+    name: "the JSON of a simulation",
+    matches: |start| {
+        start.starts_with(format!("{{\n  \"format\": \"{}\"", report::FORMAT).as_bytes())
+    },
+    ..HTML
+};
+const SHIVIZ: Kind =
+    Kind { name: "a ShiViz log", matches: |start| start.starts_with(br"(?<event>.*)\n"), ..HTML };
 
 /// Renders a report from a run and the command that reproduces it.
 type Report = fn(&Outcome, &str) -> String;
@@ -37,16 +56,25 @@ pub(super) struct Reports {
     /// Also draw the request with this number; the page of a long run draws only some
     #[arg(long, value_name = "N", value_delimiter = ',', requires = "html")]
     request: Vec<usize>,
+    /// Replace a file even if it is not such a report
+    #[arg(long)]
+    replace: bool,
 }
 
 impl Reports {
     /// Whether any report is requested, in which case the run must keep its trace.
     pub(super) fn are_wanted(&self) -> bool {
-        self.html.is_some() || self.json.is_some() || self.shiviz.is_some()
+        self.wanted().next().is_some()
     }
 
     pub(super) fn keep(&self) -> Keep<'_> {
         if self.are_wanted() { Keep::Reports(&self.request) } else { Keep::Nothing }
+    }
+
+    /// Fails before the run if a report could not be written after it.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let (host, replace) = (&host::system(), Replace::from_flag(self.replace));
+        self.wanted().try_for_each(|(path, kind, _)| output_file::check(host, path, &kind, replace))
     }
 
     /// Writes the requested reports for a run that kept its trace.
@@ -58,18 +86,19 @@ impl Reports {
                 "the run has no request {id}; no report was written"
             )));
         }
-        let reports: [(&Option<PathBuf>, Report); 3] = [
-            (&self.html, report::html),
-            (&self.json, report::json),
-            (&self.shiviz, report::shiviz),
+        let (host, replace) = (&host::system(), Replace::from_flag(self.replace));
+        self.wanted().try_for_each(|(path, kind, report)| {
+            output_file::write(host, path, &kind, replace, report(outcome, replay).as_bytes())
+        })
+    }
+
+    fn wanted(&self) -> impl Iterator<Item = (&PathBuf, Kind, Report)> {
+        let reports: [(_, Kind, Report); 3] = [
+            (&self.html, HTML, report::html),
+            (&self.json, JSON, report::json),
+            (&self.shiviz, SHIVIZ, report::shiviz),
         ];
-        for (path, report) in reports {
-            let Some(path) = path else { continue };
-            std::fs::write(path, report(outcome, replay)).map_err(|error| {
-                Failure::Usage(format!("cannot write {}: {error}", path.display()))
-            })?;
-        }
-        Ok(())
+        reports.into_iter().filter_map(|(path, kind, report)| Some((path.as_ref()?, kind, report)))
     }
 }
 

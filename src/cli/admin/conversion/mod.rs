@@ -10,7 +10,7 @@ use indicatif::{HumanBytes, HumanCount};
 use peerage_client::Call;
 use peerage_core::api::{Capability, Subcode};
 use peerage_core::hash::DEFAULT_BUCKET;
-use peerage_core::limits::CHANGE_TIMEOUT_MS;
+use peerage_core::limits::{CHANGE_TIMEOUT_MS, PAGE_KEYS_MAX};
 use serde::Deserialize;
 
 use super::cluster::confirm;
@@ -19,7 +19,8 @@ use crate::cli::failure::Failure;
 use crate::cli::output::progress::Progress;
 use crate::cli::serve::RedisMode;
 use crate::tools::client::retry;
-use crate::tools::pages::databases;
+use crate::tools::pages::{FullPage, Large, Stored, databases, with_siblings};
+use crate::tools::text::printable_cut;
 use room::Size;
 
 const POLL: Duration = Duration::from_millis(50);
@@ -29,6 +30,8 @@ const POLL: Duration = Duration::from_millis(50);
 pub(super) enum Consent {
     DryRun,
     Ask,
+    /// A script runs the command, and needs `--yes` only if values would be dropped.
+    Implied,
     Given,
 }
 
@@ -116,6 +119,7 @@ pub(super) fn convert(
     consent: Consent,
 ) -> Result<(), Failure> {
     let (client, mut moves) = (&mut connect(flags)?, Vec::new());
+    let mut drops_values = false;
     let level = client.call(&Call::read("STATUS"))?.number("feature_level");
     if level.is_none_or(|level| !Capability::BucketConversion.exists_at(level)) {
         let text = "a conversion needs `peerage cluster upgrade` first; nothing was changed";
@@ -155,6 +159,9 @@ pub(super) fn convert(
             if to_single { "one partition" } else { "all partitions" },
             nodes.join(", ")
         );
+        if to_single && it.size.keys > 0 && consent != Consent::Given {
+            drops_values |= warn_of_siblings(client, name)?;
+        }
         moves.push(it);
     }
     if !moves.is_empty() {
@@ -167,7 +174,8 @@ pub(super) fn convert(
             return Ok(());
         }
         Consent::Ask if !moves.is_empty() => confirm()?,
-        Consent::Ask | Consent::Given => {}
+        Consent::Implied if drops_values => confirm()?,
+        Consent::Ask | Consent::Implied | Consent::Given => {}
     }
     for Move { name, size, .. } in moves {
         let call = |command| {
@@ -189,6 +197,32 @@ pub(super) fn convert(
         }
     }
     Ok(())
+}
+
+/// Warns, and returns true, if a key has siblings that no merge rule makes one value of.
+fn warn_of_siblings(client: &mut Client, bucket: &str) -> Result<bool, Failure> {
+    let mut next = Some(0);
+    while let Some(cursor) = next {
+        let scan = with_siblings(Call::scan(cursor, PAGE_KEYS_MAX as u64)).text("bucket", bucket);
+        let page = FullPage::of(&retry::call(client, &scan)?)?;
+        for (index, Stored { key, shown, siblings }) in page.records.iter().enumerate() {
+            let drops = match page.large.get(&index) {
+                Some(Large::Sibling) => true,
+                Some(Large::Shown(_)) => !siblings.is_empty(),
+                None => siblings.first().is_some_and(|winner| winner.value == shown.value),
+            };
+            if drops {
+                eprintln!(
+                    "{bucket}: keys with siblings, such as '{}', will keep only the value that a \
+                     read shows",
+                    printable_cut(key, 60)
+                );
+                return Ok(true);
+            }
+        }
+        next = page.next;
+    }
+    Ok(false)
 }
 
 /// `bucket cancel`.

@@ -5,9 +5,6 @@ mod measure;
 mod record;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,10 +23,12 @@ use crate::cli::host;
 use crate::cli::host::tls::TlsFlags;
 use crate::cli::output::text::counted;
 use crate::tools::import::remote::{Login, Server};
+use crate::tools::output_file::{self, Draft, Kind, PRIVATE, PUBLIC, Replace};
 
-/// The permissions of the scenario, and of the files that name keys.
-const PUBLIC: u32 = 0o666;
-const PRIVATE: u32 = 0o600;
+/// People edit these files, so none is ever replaced.
+const SCENARIO: Kind =
+    Kind { name: "a scenario", matches: |_| false, mode: PUBLIC, is_shared: false };
+const RECORDING: Kind = Kind { name: "a recording", mode: PRIVATE, ..SCENARIO };
 /// The settings of a bucket that a scenario takes as they are.
 const POLICY: [&str; 11] = [
     "name",
@@ -68,6 +67,7 @@ policies. It has no address, secret, key or value.
 nodes received, and mine.keys, with the types and sizes of their keys. Values, members, messages and
 the text arguments of scripts are masked. Keys, fields, channels, patterns, scores, coordinates,
 scripts, functions and other numbers are not. A recording ends early at 200,000 commands or 32 MiB.
+The exit code is 1 if a node or a key is missing from the files.
 
 Examples:
   peerage sim init --addr 127.0.0.1:6379 mine.toml
@@ -129,16 +129,19 @@ impl Init {
             ))
         })?;
         let members = self.members(&status);
+        let mut is_complete = true;
         if let Some((path, time)) = traffic_file.zip(self.record) {
-            self.write_traffic(&path, &members, time)?;
+            is_complete &= self.write_traffic(&path, &members, time)?;
             files::add_traffic(&mut rehearsal, &[path])?;
         } else if !self.traffic.is_empty() {
             files::add_traffic(&mut rehearsal, &self.traffic)?;
         }
         if let Some(path) = keys_file {
-            self.write_keys(&path, &members, &rehearsal)?;
+            is_complete &= self.write_keys(&path, &members, &rehearsal)?;
         }
-        self.file.as_ref().map_or_else(|| print(&text), |path| create(path, &text, PUBLIC))
+        self.file.as_ref().map_or_else(|| print(&text), |path| create(path, &text, &SCENARIO))?;
+        let text = "the files were written, but lack what the warnings above name";
+        if is_complete { Ok(()) } else { Err(Failure::Failed(String::from(text))) }
     }
 
     /// The files for the traffic and the keys. All files are tried now, not after a long recording.
@@ -153,8 +156,7 @@ impl Init {
             return Err(Failure::Usage("give the scenario a name such as mine.toml".into()));
         }
         for path in std::iter::once(file).chain(paths.iter().flatten()) {
-            create(path, "", PRIVATE)?;
-            std::fs::remove_file(path).map_err(|error| unwritable(path, &error))?;
+            Draft::begin(&host::system(), path, &RECORDING, Replace::Nothing)?;
         }
         Ok(paths)
     }
@@ -181,28 +183,31 @@ impl Init {
         Ok(Login { host: host::system(), user: None, password, tls })
     }
 
+    /// Returns whether every node was recorded to the end.
     fn write_traffic(
         &self,
         path: &Path,
         members: &[record::Member],
         time: Duration,
-    ) -> Result<(), Failure> {
-        let recording = record::record(members, &self.login()?, time, self.keep_values)?;
+    ) -> Result<bool, Failure> {
+        let (recording, is_complete) =
+            record::record(members, &self.login()?, time, self.keep_values)?;
         let commands = recording.commands();
         if commands == 0 {
             return Err(Failure::Failed("no client sent a command, so nothing was written".into()));
         }
-        create(path, &recording.into_text(), PRIVATE)?;
+        create(path, &recording.into_text(), &RECORDING)?;
         eprintln!("wrote {} to {}", counted(commands, "command"), path.display());
-        Ok(())
+        Ok(is_complete)
     }
 
+    /// Returns whether every key was measured.
     fn write_keys(
         &self,
         path: &Path,
         members: &[record::Member],
         rehearsal: &Rehearsal,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let (login, needed, mut shapes) = (self.login()?, rehearsal.needed_keys(), Vec::new());
         let mut addrs =
             self.client.addr.iter().chain(members.iter().filter_map(|it| it.1.as_ref()));
@@ -216,14 +221,14 @@ impl Init {
             eprintln!("warning: {} could not be measured", counted(unread, "key"));
         }
         let lines: Vec<String> = shapes.iter().map(ToString::to_string).collect();
-        create(path, &format!("{}\n{}\n", keys::HEADER, lines.join("\n")), PRIVATE)?;
+        create(path, &format!("{}\n{}\n", keys::HEADER, lines.join("\n")), &RECORDING)?;
         let absent = shapes.iter().filter(|it| !it.exists()).count();
         eprintln!(
             "wrote {} to {}, {absent} of them absent",
             counted(shapes.len(), "key"),
             path.display()
         );
-        Ok(())
+        Ok(unread == 0)
     }
 }
 
@@ -232,13 +237,8 @@ fn recording_time(text: &str) -> Result<Duration, &'static str> {
     time.filter(|it| (1..=1_800).contains(&it.as_secs())).ok_or("expected 1s to 30m, such as 30s")
 }
 
-fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let file = File::options().write(true).create_new(true).mode(mode).open(path);
-    file.and_then(|mut it| it.write_all(text.as_bytes())).map_err(|error| unwritable(path, &error))
-}
-
-fn unwritable(path: &Path, error: &io::Error) -> Failure {
-    Failure::Usage(format!("cannot write {}: {error}", path.display()))
+fn create(path: &Path, text: &str, kind: &Kind) -> Result<(), Failure> {
+    output_file::write(&host::system(), path, kind, Replace::Nothing, text.as_bytes())
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {

@@ -39,12 +39,13 @@ struct Intake {
     is_over: AtomicBool,
 }
 
+/// Also returns whether nothing was missed while the recording lasted.
 pub(super) fn record(
     members: &[Member],
     login: &Login,
     time: Duration,
     keeps_values: bool,
-) -> Result<Recording, Failure> {
+) -> Result<(Recording, bool), Failure> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     let mut recording = Recording::new((!keeps_values).then_some(secret));
@@ -88,6 +89,7 @@ pub(super) fn record(
             }
         }
     });
+    let is_complete = warnings.is_empty();
     if intake.is_full() {
         let mib = BYTES_MAX >> 20;
         warnings
@@ -97,7 +99,7 @@ pub(super) fn record(
         eprintln!("warning: {warning}");
         recording.warn(&warning);
     }
-    Ok(recording)
+    Ok((recording, is_complete))
 }
 
 fn add_libraries(recording: &mut Recording, addr: &str, login: &Login) -> io::Result<()> {
