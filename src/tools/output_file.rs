@@ -74,7 +74,7 @@ impl Replace {
 }
 
 impl Draft {
-    /// Takes the lock, and fails if the file may not be replaced.
+    /// Fails if the file may not be replaced. No other command changes it while the draft exists.
     pub(crate) fn begin(
         host: &Host,
         path: &Path,
@@ -104,18 +104,6 @@ impl Draft {
     /// Whether the bytes go straight to their reader, so that none can be taken back.
     pub(crate) fn is_stream(&self) -> bool {
         self.target.is_none()
-    }
-
-    /// Opens the file that will be replaced. No other command changes it while the draft exists.
-    pub(crate) fn former(&self) -> Result<Option<File>, Failure> {
-        let Some(target) = &self.target else { return Ok(None) };
-        match self.host.files.open(target, Access::Read) {
-            Ok(file) => Ok(Some(file)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => {
-                Err(Failure::Usage(format!("cannot read {}: {error}", self.path.display())))
-            }
-        }
     }
 
     /// Also syncs the bytes, so that a full disk shows before any of several drafts is committed.

@@ -17,6 +17,7 @@ mod sim_layers;
 mod size;
 mod source;
 mod tools;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -75,6 +76,11 @@ const RULES: &[Rule] = &[
         name: "code names the capability that it needs",
         check: capabilities::no_level_numbers,
         bad: ("src/core/shard/mod.rs", "fn f() -> bool { view.has_level_5() }"),
+    },
+    Rule {
+        name: "a command writes its files through output_file",
+        check: writers::one_writer,
+        bad: ("src/cli/man.rs", "fn f() { std::fs::write(path, text); }"),
     },
     Rule {
         name: "lines have at most 100 columns",

@@ -23,7 +23,6 @@ impl Files for SystemFiles {
         let file = match access {
             Access::Read => fs::File::open(path),
             Access::Overwrite => OpenOptions::new().write(true).open(path),
-            Access::Write => fs::File::create(path),
             Access::Private => private().create(true).truncate(true).open(path),
             Access::Stream => open_stream(path),
             Access::Lock => lock(private().create(true).truncate(false).open(path)?, path),
@@ -98,10 +97,6 @@ impl Files for SystemFiles {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
-    }
-
-    fn copy_permissions(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::set_permissions(to, fs::metadata(from)?.permissions())
     }
 }
 

@@ -29,8 +29,8 @@ use super::failure::Failure;
 use super::host::{FileKind, Host};
 use verify::Contents;
 
-/// Checks every byte of a backup file, a directory, or the piped input `-`. With `allows_partial`, a
-/// directory may lack its newest restore points.
+/// Checks every byte of a backup file, a directory, or the piped input `-`. With
+/// `allows_partial`, a directory may lack its newest restore points.
 pub(crate) fn check(host: &Host, path: &Path, allows_partial: bool) -> Result<Contents, Failure> {
     let checked = if path == Path::new("-") {
         verify::check(host, host.files.piped_input(), None)

@@ -40,8 +40,6 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     fn remove(&self, path: &Path) -> io::Result<()>;
-
-    fn copy_permissions(&self, from: &Path, to: &Path) -> io::Result<()>;
 }
 
 /// How a file is opened. Commands write their files through `output_file`, and not directly.
@@ -49,7 +47,6 @@ pub(crate) trait Files: Debug + Send + Sync {
 pub(crate) enum Access {
     Read,
     Overwrite,
-    Write,
     /// Appends to what [`Files::is_stream`] accepts.
     Stream,
     /// Creates the file or empties it. Only its owner can read a new file.
@@ -105,12 +102,6 @@ pub(crate) struct File(pub(crate) Box<dyn Handle>);
 pub(crate) struct ReaderAt<'a> {
     file: &'a File,
     offset: u64,
-}
-
-impl FileKind {
-    pub(crate) fn is_regular(self) -> bool {
-        matches!(self, Self::Regular { .. })
-    }
 }
 
 impl File {

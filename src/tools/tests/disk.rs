@@ -229,10 +229,6 @@ impl Files for Disk {
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.change_name(path)?.names.remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
-
-    fn copy_permissions(&self, _: &Path, _: &Path) -> io::Result<()> {
-        self.change().map(drop)
-    }
 }
 
 impl Handle for OpenFile {
