@@ -368,13 +368,11 @@ impl Client {
     }
 
     async fn open(&self, node: &str) -> Result<Connection, Reason> {
-        match &self.streams {
-            Some(streams) => Connection::in_process(node, streams).await,
-            None => {
-                let token = self.token.as_ref().map(|token| token.0.as_str());
-                Connection::open(node, self.tls.as_ref(), token).await
-            }
+        if let Some(streams) = &self.streams {
+            return Connection::in_process(node, streams).await;
         }
+        let token = self.token.as_ref().map(|token| token.0.as_str());
+        Connection::open(node, self.tls.as_ref(), token).await
     }
 
     /// The open connection, or a new one to the next reachable node.

@@ -25,6 +25,7 @@ mod tools {
     mod output_file;
     mod pages;
     mod parts;
+    mod redaction;
     mod spreadsheet;
     mod text;
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{cluster, replies};
 use crate::harness::resp::encode;
-use crate::harness::{Node, Resp, Value, cli, printed, skip_if_small, wait_for};
+use crate::harness::{Node, Resp, Value, skip_if_small, wait_for};
 
 /// Pipelines on the keys `#a` and `#b`, which hold `old`: their replies, and the final values.
 const PIPELINES: [(&str, &str, &str); 8] = [

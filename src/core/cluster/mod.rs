@@ -365,7 +365,7 @@ impl Cluster {
             );
             cx.out.warn(text);
         }
-        if let Some(text) = cx.chain.layout().and_then(|layout| layout.note_on_old_defaults()) {
+        if let Some(text) = cx.chain.layout().and_then(Layout::note_on_old_defaults) {
             cx.out.warn(text);
         }
         if self.consensus.acceptor().accepted.is_none()

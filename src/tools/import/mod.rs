@@ -270,7 +270,9 @@ impl Import<'_> {
                 expired += u64::from(is_expired);
             }
             if number < self.from_line {
-                line.into_iter().for_each(|line| sink.skip(line));
+                if let Ok(line) = line {
+                    sink.skip(line);
+                }
             } else if !is_expired || line.is_err() {
                 ttls += u64::from(line.as_ref().is_ok_and(|it| it.ttl.is_some()));
                 buckets += u64::from(line.as_ref().is_ok_and(|it| it.bucket.is_some()));

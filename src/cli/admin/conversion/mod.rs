@@ -177,6 +177,11 @@ pub(super) fn convert(
         Consent::Implied if drops_values => confirm()?,
         Consent::Ask | Consent::Implied | Consent::Given => {}
     }
+    run(client, moves, to_single)
+}
+
+/// Converts the buckets one after another.
+fn run(client: &mut Client, moves: Vec<Move>, to_single: bool) -> Result<(), Failure> {
     for Move { name, size, .. } in moves {
         let call = |command| {
             Call::write(command)

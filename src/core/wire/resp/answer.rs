@@ -140,7 +140,7 @@ impl Answer {
     /// Whether it shows only what Redis does, so that the evaluator can stand in for its request.
     pub(in crate::wire) fn is_standard(&self) -> bool {
         use Body::{Changed, Deleted, Done, Evaluated, Result, Value};
-        matches!(self.body, Evaluated { .. } | Value { .. } | Done | Result | Changed | Deleted)
+        matches!(self.body, Evaluated { .. } | Value | Done | Result | Changed | Deleted)
     }
 
     /// Makes it show the result of the evaluator.

@@ -83,7 +83,7 @@ impl Target {
     fn count_kept(&mut self, bucket: &str, sink: &Sink<'_, '_>) -> Result<u64, Failure> {
         let (mut kept, now) = (0, sink.progress.elapsed());
         self.for_each_key(bucket, |key| {
-            kept += u64::from(sink.ledger.is_alive(bucket, &key, now))
+            kept += u64::from(sink.ledger.is_alive(bucket, &key, now));
         })?;
         Ok(kept)
     }

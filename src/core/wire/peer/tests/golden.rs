@@ -120,5 +120,5 @@ fn fixed_batch(key: &Key, ends: &[Expiry]) -> Op {
 }
 
 fn sloppy(op: Op) -> Request {
-    Request { level: Level::Sloppy.into(), ..Request::new(op) }
+    Request { level: Level::Sloppy, ..Request::new(op) }
 }
