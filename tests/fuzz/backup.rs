@@ -27,8 +27,15 @@ pub(crate) const TARGET: Target = Target { seeds, run };
 
 const DIRECTORY: u8 = 0;
 const FOLDER: &str = "/backup";
-const KINDS: [Kind; 6] =
-    [Kind::Header, Kind::Bucket, Kind::Keys, Kind::Level3Keys, Kind::Part, Kind::Continuous];
+const KINDS: [Kind; 7] = [
+    Kind::Header,
+    Kind::Bucket,
+    Kind::Keys,
+    Kind::Level3Keys,
+    Kind::Part,
+    Kind::Continuous,
+    Kind::Omission,
+];
 
 fn seeds() -> Vec<Vec<u8>> {
     let files = inputs::fixtures("/backup");
@@ -55,7 +62,7 @@ fn seeds_of_file(file: &[u8]) -> Vec<Vec<u8>> {
             Kind::Keys | Kind::Level3Keys => {
                 keys::decode(&payload).unwrap().chunks(1).map(keys::encode).collect()
             }
-            Kind::Part | Kind::Continuous => vec![payload],
+            Kind::Part | Kind::Continuous | Kind::Omission => vec![payload],
         };
         for payload in payloads {
             seeds.push(inputs::join(&[header.clone(), bucket.clone(), piece(kind, &payload)]));
@@ -146,7 +153,7 @@ fn merge(records: &[&[u8]]) {
         before = Some(point);
     }
     let host = Arc::new(Machine::default()).host(&disk);
-    if let Ok((file, _)) = directory::open_at(&host, Path::new(FOLDER), None) {
+    if let Ok((file, _)) = directory::open_at(&host, Path::new(FOLDER), None, true) {
         read(file);
     }
 }

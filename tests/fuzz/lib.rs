@@ -34,6 +34,7 @@ mod tools {
         mod directory;
         mod file;
         mod keys;
+        mod omission;
         mod output;
         mod verify;
 
