@@ -441,17 +441,17 @@ fn the_dev_prompt_kills_restarts_partitions_and_heals_from_a_pipe() {
 }
 
 #[test]
-fn the_sites_of_dev_write_while_they_are_apart() {
-    let script = "partition eu | us\n@eu set k tea\n@us set k coffee\n@eu get k\n@us get k\n\
-                  partition eu | ap\nheal\n";
+fn the_sites_of_dev_write_at_local_while_they_are_apart() {
+    let script = "partition eu | us\n@eu set k tea --level local\n@us set k coffee --level local\n\
+                  @eu get k --level local\n@us get k --level local\npartition eu | ap\nheal\n";
     let arguments = ["dev", "--sites", "eu:2,us:1", "--latency", "40ms", "--port", "0"];
     let output = cli_with_input(&arguments, script.as_bytes());
     let text = printed(&output);
     assert_eq!(output.status.code(), Some(2), "there is no site ap: {text}");
     let expected = [
         "n3  site us",
-        "dev> @eu get k\ntea\n",
-        "dev> @us get k\ncoffee\n",
+        "dev> @eu get k --level local\ntea\n",
+        "dev> @us get k --level local\ncoffee\n",
         "the sites are eu, us",
         "the network is healed",
     ];

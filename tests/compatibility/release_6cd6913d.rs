@@ -177,6 +177,7 @@ fn buckets_follow_the_new_default_level_until_the_old_one_is_chosen() {
         call(&nodes[0], &json!({"cmd": "BUCKET_SET", "bucket": "default", "level": old}));
         nodes[0].stop();
         nodes[0].start();
+        nodes[0].wait_ready();
         let levels = ["default", "db1", "unchosen"].map(|it| level(&nodes[0], it));
         assert_eq!(levels, [old, "strict", "strict"]);
         assert_eq!(nodes[0].printed().matches(NOTE).count(), 1);
