@@ -58,8 +58,8 @@ done
 say "partition 1 2 | 3 4 5"
 expect 3 unreachable 1
 expect 2 unreachable 4
-say "@1 set $key soup"
-say "@4 set $key pasta"
+say "@1 set $key soup --level sloppy"
+say "@4 set $key pasta --level sloppy"
 say "heal"
 expect OK cli 1 set healed yes
 expect yes cli 5 get healed

@@ -190,7 +190,7 @@ def check_merged(node, clients):
 
 
 def check_copies_admit_the_cut(node):
-    for command in (["export"], ["backup", "create"]):
+    for command in (["export", "--bucket", "default"], ["backup", "create"]):
         words = [*command, node.folder / command[0]]
         assert "site us is unreachable" in node.cli(*words, code=1)
         assert "may be missing" in node.cli(*words, "--level", "local")
@@ -198,9 +198,11 @@ def check_copies_admit_the_cut(node):
 
 def cut(network):
     eu, us = network.bootstrap("eu", "us")
+    for bucket in ("default", f"db{CONVERGENT}"):
+        eu.nodes[0].cli("bucket", "set", bucket, "--level", "local")
     make_convergent(network.nodes)
     copying = threading.Event()
-    # The first client of each site names no level, because `local` is the default.
+    # The first client of each site names no level, and so gets that of the bucket.
     clients = [
         LocalClient(node, site.nodes[index - 1], "local" if index else None, copying)
         for site in (eu, us)

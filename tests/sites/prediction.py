@@ -3,8 +3,9 @@
 
     PEERAGE=PATH tests/sites/prediction.py
 
-The sites have three and two replicas, so only one of them has a majority. `sim init` describes the
-real cluster. Then the simulator and the real processes get the same commands during a cut.
+The sites have three and two replicas, so only one of them has a majority. The buckets are at the
+level `local`. `sim init` describes the real cluster. Then the simulator and the real processes get
+the same commands during a cut.
 """
 
 import json
@@ -80,7 +81,8 @@ def main():
     with Network(has_namespaces=True) as network:
         eu, us = network.bootstrap("eu", "us")
         first = eu.nodes[0]
-        first.cli("bucket", "set", "db1", "--convergent")
+        first.cli("bucket", "set", "default", "--level", "local")
+        first.cli("bucket", "set", "db1", "--convergent", "--level", "local")
         first.cli("cluster", "set-replicas", 2, "--site", "us", "--yes")
         for node in network.nodes:
             node.cli("cluster", "wait", "--timeout", 100)

@@ -25,7 +25,10 @@ class Cluster:
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         )
         self.addresses = re.findall(r"clients (\S+)", self.prompt("wait"))
-        cli("bucket", "set", f"db{CONVERGENT}", "--convergent", "--addr", self.addresses[0])
+        local = ["--level", "local", "--addr", self.addresses[0]]
+        cli("bucket", "set", "default", *local)
+        cli("bucket", "set", f"db{CONVERGENT}", "--convergent", *local)
+        # A node that knows the second change knows the first too.
         wait_for("the policy on every node", lambda: all(map(is_convergent, self.addresses)))
 
     def prompt(self, line: str) -> str:
