@@ -27,7 +27,8 @@ build() { # FLAGS; with a target named, build scripts are compiled without them
 
 load() { # FLAG...; what the generator counts is left out
     LLVM_PROFILE_FILE=$work/generator.profraw "$PEERAGE" bench throughput \
-        "${ports[@]/#/--addr=127.0.0.1:}" "$@" >"$work/load" 2>&1 || fail "$(cat "$work/load")"
+        "${ports[@]/#/--addr=127.0.0.1:}" --replace "$@" >"$work/load" 2>&1 ||
+        fail "$(cat "$work/load")"
 }
 
 train() { # NODES DURABILITY KEYS
