@@ -3,13 +3,14 @@
 
     PEERAGE=PATH [WRITES=100000] [RUN_SECONDS=5] benches/cluster/sites.py [ROW...]
 
-latency      p99 of SET and GET at `local`, over that of one site of three nodes
+latency      p99 of SET and GET, over that of one site of three nodes
 visibility   the time from sending a SET until a GET in the other site returns its value
 bytes        bytes between the sites per byte written, for 1 KiB random values
 convergence  the time until all replicas are equal, after WRITES on each side of a cut
 
-With network namespaces and netem the nodes are processes; otherwise `peerage dev` runs them.
-`bytes` reads the kernel's counters, so it needs namespaces, and has no delay without netem.
+The level is `local`. With network namespaces and netem the nodes are processes; otherwise
+`peerage dev` runs them. `bytes` reads the kernel's counters, so it needs namespaces, and has no
+delay without netem.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
@@ -28,7 +29,7 @@ from typing import NamedTuple
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests"))
 
-from harness import PEERAGE, Connection, cli, wait_for
+from harness import PEERAGE, Connection, Node, cli, wait_for
 from harness.sites import UNSHARE, Network, enter_namespace, succeeds
 
 ONE_WAY_MS = 40
@@ -58,10 +59,17 @@ class Cluster(NamedTuple):
 Start = Callable[..., contextlib.AbstractContextManager[Cluster]]
 
 
+def choose_local(nodes: Iterable[Endpoint | Node]) -> None:
+    # A change is answered once the node knows it, so this waits until all have the level.
+    for node in nodes:
+        cli("bucket", "set", "default", "--level", "local", "--addr", node.addr)
+
+
 @contextlib.contextmanager
 def processes(*names: str) -> Iterator[Cluster]:
     with Network(has_namespaces=True) as network:
         sites = network.bootstrap(*names)
+        choose_local(network.nodes)
         for site in sites:
             site.delay(ONE_WAY_MS)
         endpoints = [[Endpoint(site.host, node.port) for node in site.nodes] for site in sites]
@@ -91,6 +99,7 @@ def dev(*names: str) -> Iterator[Cluster]:
         ports = re.findall(r"clients 127.0.0.1:(\d+)", read_until("try:"))
         nodes = [Endpoint("127.0.0.1", int(port)) for port in ports]
         cli("bucket", "set", "default", "--search", "off", "--addr", nodes[0].addr)
+        choose_local(nodes)
         yield Cluster(
             [nodes[first : first + 3] for first in range(0, len(nodes), 3)],
             lambda: say("partition eu | us", "is partitioned"),
@@ -168,6 +177,7 @@ def visibility(start: Start) -> None:
 def traffic(_start: Start) -> None:
     with Network(has_namespaces=True) as network:
         eu, us = network.bootstrap("eu", "us")
+        choose_local(network.nodes)
         is_delayed = all(site.delay(ONE_WAY_MS) for site in (eu, us))
         nodes = [Endpoint(eu.host, node.port) for node in eu.nodes]
         for depth, count in ((1, WRITES // 20), (50, WRITES // 5)):
