@@ -52,7 +52,7 @@ class Dev(Case):
 
     def test_a_cut_holds_back_one_direction_until_it_heals(self):
         cluster = self.dev(sites={"eu": 1, "us": 1}, settings=SMALL)
-        eu, us = cluster.client("eu"), cluster.client("us")
+        eu, us = cluster.client("eu", level="local"), cluster.client("us", level="local")
         cluster.cut("eu", "us")
         eu.set("k", "v")
         wait_for("us to miss eu", lambda: unreachable(cluster, "us") == ["n1"])

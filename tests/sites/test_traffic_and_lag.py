@@ -41,6 +41,9 @@ class Sites(Case):
     def setUpClass(cls):
         super().setUpClass()
         cls.eu, cls.us = cls.sites(3)
+        # A change is answered once the node knows it, so this waits until all have the level.
+        for node in cls.eu + cls.us:
+            node.cli("bucket", "set", "default", "--level", "local")
 
     def crossings(self, prefix, act):
         """How often each KiB goes from eu to us, until every node there has it."""
