@@ -483,7 +483,7 @@ class Access(Case):
         environment = {"PEERAGE_TOKEN": self.token["shop"]}
         cli("set", "cart:set", '["a"]', *flags, env=environment)
         self.assertEqual(self.redis("shop").say("SMEMBERS cart:set"), ["a"])
-        exported = cli("export", *flags[:2], env=environment).splitlines()
+        exported = cli("export", *flags[:2], "--bucket", "default", env=environment).splitlines()
         keys = [json.loads(line)["key"] for line in exported if line.startswith("{")]
         self.assertIn("cart:set", keys)
         self.assertCountEqual(keys, self.redis("shop").say("KEYS *"))
