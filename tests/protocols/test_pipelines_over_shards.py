@@ -36,18 +36,22 @@ class SplitPipelines(Case):
         node.wait_ready()
         self.assertEqual(self.connect(node).pipeline([("GET", it) for it in keys]), keys)
 
-    def test_a_declined_write_keeps_its_place_and_its_context(self):
+    def test_a_declined_write_keeps_its_place_and_replaces_every_sibling(self):
         node = self.start()
         client, other = self.connect(node), self.connect(node)
         other.pipeline([("SET", it, "old") for it in KEYS])
         client.pipeline([("GET", it) for it in KEYS])
+        # The short path declines a write to siblings that are too large for the cache.
         for key in KEYS[5], KEYS[9]:
-            other.call("SET", key, "unseen")
+            context, _ = other.call("KV.GET", key)
+            other.call("SET", key, "x" * 100_000)
+            other.call("KV.PUT", key, "unseen", "CONTEXT", context)
+            self.assertEqual(len(other.call("KV.GET", key)[1]), 2)
         writes = [("SET", it, "first") for it in KEYS] + [("SET", it, "last") for it in KEYS[:8]]
         self.assertEqual(client.pipeline(writes), ["OK"] * 24)
         self.assertEqual(other.call("MGET", *KEYS[:8]), ["last"] * 8)
         siblings = node.get(f"/v1/kv/default/{KEYS[9]}?siblings=true").json["values"]
-        self.assertEqual(sorted(siblings), ["first", "unseen"])
+        self.assertEqual(siblings, ["first"])
 
     def test_a_declined_read_keeps_its_place(self):
         client = self.connect(self.start())
