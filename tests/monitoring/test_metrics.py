@@ -102,7 +102,7 @@ class Metrics(Case):
             segment.write(b"rotten")
         node.start()
         node.wait_log("corruption in the log")
-        node.wait_log("listens on")
+        wait_for("the metrics", lambda: node.get("/metrics").status == 200)
         counter = "peerage_storage_corrupt_regions_total"
         wait_for("the counter", lambda: node.metrics().get(counter))
 
